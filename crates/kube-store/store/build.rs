@@ -16,7 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let descriptors = protox::compile(PROTOS, [ROOT])?;
     tonic_prost_build::configure()
-        // Of the clients only the peers' is used; etcd's own are for tests, which have a crate for them.
+        // Only the peer client is used. Tests call the etcd API through the `etcd-client` crate.
         .build_client(true)
         // Keys, values and blobs are shared, never copied per message.
         .bytes(".")

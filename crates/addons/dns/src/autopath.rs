@@ -16,7 +16,7 @@ pub struct Autopath {
     /// `svc.<zone>`.
     services: Name,
     /// The search domains after a pod's own namespace. The last is the root.
-    rest: Vec<Name>,
+    common_domains: Vec<Name>,
     /// The number of pods by address and namespace.
     pod_counts: RwLock<HashMap<(IpAddr, Vec<u8>), PodCounts>>,
 }
@@ -28,11 +28,12 @@ struct PodCounts {
 }
 
 impl Autopath {
-    /// `of_hosts` holds the search domains of the nodes.
-    pub fn new(zone: &Name, of_hosts: Vec<Name>) -> anyhow::Result<Self> {
+    /// `node_searches` holds the search domains of the nodes.
+    pub fn new(zone: &Name, node_searches: Vec<Name>) -> anyhow::Result<Self> {
         let services = zone.prepend_label("svc")?;
-        let rest = [services.clone(), zone.clone()].into_iter().chain(of_hosts).chain([Name::root()]).collect();
-        Ok(Self { services, rest, pod_counts: RwLock::default() })
+        let common_domains =
+            [services.clone(), zone.clone()].into_iter().chain(node_searches).chain([Name::root()]).collect();
+        Ok(Self { services, common_domains, pod_counts: RwLock::default() })
     }
 
     pub fn apply(&self, change: &Change<Pod>) {
@@ -67,23 +68,23 @@ impl Autopath {
         }
     }
 
-    /// Returns the names that this client would try after `asked`, in order. The list is empty unless `asked` is the
-    /// first name of its search path.
+    /// Returns the names that this client would try after `queried`, in order. The list is empty unless `queried` is
+    /// the first name of its search path.
     ///
-    /// It is also empty if `asked` could be the full name of a Service, or of a host of a Service that `exists`.
-    pub fn after(&self, client: IpAddr, asked: &Name, exists: impl Fn(&Name) -> bool) -> Vec<Name> {
-        let labels = Vec::from_iter(asked.iter());
+    /// It is also empty if `queried` could be the full name of a Service, or of a host of a Service that `exists`.
+    pub fn remaining_names(&self, client: IpAddr, queried: &Name, exists: impl Fn(&Name) -> bool) -> Vec<Name> {
+        let labels = Vec::from_iter(queried.iter());
         let depth = self.services.iter().len();
         let Some((namespace, short @ [_, _, ..])) = labels[..labels.len().saturating_sub(depth)].split_last() else {
             return Vec::new();
         };
         let key = (client.to_canonical(), namespace.to_ascii_lowercase());
         let is_known = self.pod_counts.read().get(&key).is_some_and(|pod_counts| pod_counts.with_own_path == 0);
-        if !is_known || !self.services.zone_of(asked) || exists(&asked.trim_to(depth + 2)) {
+        if !is_known || !self.services.zone_of(queried) || exists(&queried.trim_to(depth + 2)) {
             return Vec::new();
         }
         let under = |domain| Name::from_labels(short.iter().copied()).ok()?.append_domain(domain).ok();
-        self.rest.iter().filter_map(under).collect()
+        self.common_domains.iter().filter_map(under).collect()
     }
 }
 
@@ -125,17 +126,17 @@ mod tests {
         Arc::new(pod)
     }
 
-    fn after(changes: &[Change<Pod>], client: &str, asked: &str) -> String {
+    fn remaining_names(changes: &[Change<Pod>], client: &str, queried: &str) -> String {
         let paths = Autopath::new(&name("k.local."), vec![name("corp.example.")]).expect("a short zone");
         changes.iter().for_each(|change| paths.apply(change));
         let exists = |service: &Name| *service == name("db.shop.svc.k.local.");
-        let names = paths.after(client.parse().expect("an address"), &name(asked), exists);
+        let names = paths.remaining_names(client.parse().expect("an address"), &name(queried), exists);
         Vec::from_iter(names.iter().map(Name::to_string)).join(" ")
     }
 
     #[test]
-    fn only_the_first_name_of_the_usual_path_is_followed() {
-        for (spec, phase, asked, expected) in [
+    fn autopath_applies_only_to_the_first_name_of_the_default_search_path() {
+        for (spec, phase, queried, expected) in [
             (json!({}), "Running", FIRST, REST),
             (json!({"dnsConfig": {"options": [{"name": "ndots", "value": "2"}]}}), "Pending", FIRST, REST),
             (json!({}), "Running", "a.b.other.svc.k.local.", ""),
@@ -148,12 +149,12 @@ mod tests {
             (json!({"dnsConfig": {"searches": ["own.example"]}}), "Running", FIRST, ""),
         ] {
             let added = Change::Added(pod("10.244.0.5", spec.clone(), phase));
-            assert_eq!(after(&[added], "::ffff:10.244.0.5", asked), expected, "{spec} {asked}");
+            assert_eq!(remaining_names(&[added], "::ffff:10.244.0.5", queried), expected, "{spec} {queried}");
         }
     }
 
     #[test]
-    fn a_node_speaks_for_its_pods_while_they_agree() {
+    fn a_node_address_gets_autopath_only_while_its_pods_share_a_search_path() {
         let usual = pod("10.244.0.5", json!({}), "Running");
         let odd = |phase| pod("10.244.0.6", json!({"dnsPolicy": "None"}), phase);
         let changes = [
@@ -162,7 +163,7 @@ mod tests {
             Change::Updated { old: odd("Running"), new: odd("Succeeded") },
             Change::Deleted(usual),
         ];
-        let told = |client| [1, 2, 3, 4].map(|count| after(&changes[..count], client, FIRST));
+        let told = |client| [1, 2, 3, 4].map(|count| remaining_names(&changes[..count], client, FIRST));
         assert_eq!(told("10.0.0.1"), [REST, "", REST, ""]);
         assert_eq!(told("10.244.0.5"), [REST, REST, REST, ""]);
     }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::{LowerName, RData, RecordType};
+use hickory_proto::rr::{LowerName, RData, Record, RecordType};
 use parking_lot::Mutex;
 
 /// The most responses that are cached.
@@ -47,8 +47,7 @@ impl Cache {
         }
         let age = u32::try_from(now.duration_since(cached.since).as_secs()).unwrap_or(u32::MAX);
         let mut message = cached.message.clone();
-        let sections = [&mut message.answers, &mut message.authorities, &mut message.additionals];
-        for record in sections.into_iter().flatten() {
+        for record in records_mut(&mut message) {
             record.ttl = record.ttl.saturating_sub(age);
         }
         Some(message)
@@ -72,7 +71,7 @@ impl Cache {
         entries.insert(question, CacheEntry { message: message.clone(), since: now, until });
     }
 
-    /// Counts the unexpired answers: those with records, and those for a missing name or type.
+    /// Returns the numbers of unexpired positive and negative responses.
     pub(crate) fn count(&self, now: Instant) -> (i64, i64) {
         let (mut positive, mut negative) = (0, 0);
         for CacheEntry { message, .. } in self.entries.lock().values().filter(|entry| entry.until > now) {
@@ -84,21 +83,15 @@ impl Cache {
         }
         (positive, negative)
     }
-
-    pub fn len(&self) -> usize {
-        self.entries.lock().len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
 }
 
 /// Caps the TTLs, so that clients cache a response no longer than this server does.
 pub fn limit_ttls(message: &mut Message) {
-    for record in [&mut message.answers, &mut message.authorities, &mut message.additionals].into_iter().flatten() {
-        record.ttl = record.ttl.min(MAX_TTL);
-    }
+    records_mut(message).for_each(|record| record.ttl = record.ttl.min(MAX_TTL));
+}
+
+fn records_mut(message: &mut Message) -> impl Iterator<Item = &mut Record> {
+    [&mut message.answers, &mut message.authorities, &mut message.additionals].into_iter().flatten()
 }
 
 /// Returns how long to cache a response: its shortest TTL, or the SOA's for a negative response. A negative response
@@ -139,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_remembered_as_long_as_they_hold_and_not_too_long() {
+    fn responses_are_cached_for_their_ttl_up_to_the_limit() {
         let check = |message: &Message, after: u64, left: Option<u32>| {
             let cache = Cache::default();
             let question = (LowerName::new(&Name::root()), RecordType::A, Dnssec::default());
@@ -176,13 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn it_does_not_grow_past_its_bound() {
+    fn the_cache_size_is_limited() {
         let cache = Cache::default();
         let now = Instant::now();
         for i in 0..MAX_ENTRIES + 10 {
             let name = Name::from_ascii(format!("n{i}.example.")).expect("a name");
             cache.put((LowerName::new(&name), RecordType::A, Dnssec::default()), &answer(20), now);
         }
-        assert_eq!(cache.len(), MAX_ENTRIES);
+        assert_eq!(cache.entries.lock().len(), MAX_ENTRIES);
     }
 }

@@ -11,20 +11,21 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, Semaphore};
 
-/// The kubelet lists there the host's addresses that the Node's status lacks.
+/// The Node annotation in which the kubelet lists the host's addresses that are not in the Node's status.
 pub const OTHER_ADDRESSES: &str = "coxswain.io/other-addresses";
-const PRIVATE: &str = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 169.254.0.0/16 198.18.0.0/15 240.0.0.0/4
+const PRIVATE_NETWORKS: &str =
+    "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 169.254.0.0/16 198.18.0.0/15 240.0.0.0/4
     fc00::/7 fe80::/9";
 /// How long a query waits for its sender to become known. Resolvers retry after 2.5 s or more.
-const PATIENCE: Duration = Duration::from_secs(2);
+const UNKNOWN_CLIENT_WAIT: Duration = Duration::from_secs(2);
 const MAX_WAITING: usize = 256;
 
 pub struct Clients {
     allowed: Vec<IpNet>,
-    /// Admitted until the Nodes are listed, so that external names resolve while the API is down. No Service is known
-    /// before that.
+    /// Private networks, which may query until the Nodes are listed, so that external names resolve while the API
+    /// server is down. That reveals no Service, because Services are listed after the Nodes.
     private: Vec<IpNet>,
-    /// By prefix length, of which there are few: how many Nodes and Pods have each network.
+    /// The number of Nodes and Pods that have each network, grouped by prefix length. A lookup tries each length.
     in_cluster: RwLock<BTreeMap<u8, HashMap<IpNet, usize>>>,
     knows_nodes: AtomicBool,
     refusals: AtomicU64,
@@ -37,7 +38,7 @@ impl Clients {
     pub fn new(allowed: &[IpNet]) -> Self {
         Self {
             allowed: allowed.to_vec(),
-            private: PRIVATE.split_whitespace().map(|text| text.parse().expect("our own list")).collect(),
+            private: PRIVATE_NETWORKS.split_whitespace().map(|text| text.parse().expect("our own list")).collect(),
             in_cluster: RwLock::default(),
             knows_nodes: AtomicBool::new(false),
             refusals: AtomicU64::new(0),
@@ -52,7 +53,7 @@ impl Clients {
     }
 
     /// Waits until an unknown client has sent a query.
-    pub async fn met_unknown(&self) {
+    pub async fn first_unknown_query(&self) {
         self.first_unknown.notified().await;
     }
 
@@ -77,7 +78,7 @@ impl Clients {
 
     /// Like [`Self::admit`], but waits briefly for an unknown client: a new pod can query before its status has its
     /// address.
-    pub async fn admit_soon(&self, ip: IpAddr) -> bool {
+    pub async fn admit_or_wait(&self, ip: IpAddr) -> bool {
         if self.contains(ip.to_canonical()) {
             return true;
         }
@@ -90,12 +91,12 @@ impl Clients {
                     changed = self.changed.notified();
                 }
             };
-            let _ = tokio::time::timeout(PATIENCE, known).await;
+            let _ = tokio::time::timeout(UNKNOWN_CLIENT_WAIT, known).await;
         }
         self.admit(ip)
     }
 
-    /// Refusals are logged ever more rarely: anybody can cause them.
+    /// Returns whether `ip` may query. Refusals are logged at growing intervals, because any host can cause them.
     pub fn admit(&self, ip: IpAddr) -> bool {
         if self.contains(ip.to_canonical()) {
             return true;
@@ -137,7 +138,7 @@ pub fn node_networks(node: &Node) -> Vec<IpNet> {
     hosts(listed.chain(others.flat_map(|text| text.split(',')))).chain(pods).collect()
 }
 
-/// A Pod's addresses. Those of a finished Pod may belong to anybody.
+/// Returns a Pod's addresses, or none if it has terminated, because they may have been reassigned.
 pub fn pod_networks(pod: &Pod) -> Vec<IpNet> {
     let active = pod.status.iter().filter(|status| !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")));
     hosts(active.flat_map(|status| status.pod_ips.iter().flatten()).map(|one| &*one.ip)).collect()
@@ -188,9 +189,9 @@ mod tests {
         };
         let clients = Clients::new(&[]);
         clients.set_synced();
-        assert_eq!(clients.met_unknown().now_or_never(), None);
+        assert_eq!(clients.first_unknown_query().now_or_never(), None);
         check(&clients, "10.0.0.7", false);
-        assert_eq!(clients.met_unknown().now_or_never(), Some(()));
+        assert_eq!(clients.first_unknown_query().now_or_never(), Some(()));
         clients.apply(&Change::Added(pod("Pending")), pod_networks);
         check(&clients, "10.0.0.7", true);
         clients.apply(&Change::Updated { old: pod("Pending"), new: pod("Succeeded") }, pod_networks);
@@ -201,10 +202,10 @@ mod tests {
     async fn a_limited_number_of_queries_wait_for_their_sender_to_become_known() {
         let clients = Clients::new(&[]);
         clients.set_synced();
-        let query = || Box::pin(clients.admit_soon([10, 0, 0, 1].into()));
+        let query = || Box::pin(clients.admit_or_wait([10, 0, 0, 1].into()));
         let mut waiting = Vec::from_iter((0..MAX_WAITING).map(|_| query()));
         assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
-        assert_eq!(clients.met_unknown().now_or_never(), Some(()));
+        assert_eq!(clients.first_unknown_query().now_or_never(), Some(()));
         assert_eq!(query().now_or_never(), Some(false));
         for (address, expected) in [("10.0.0.2", None), ("10.0.0.1", Some(true))] {
             clients.apply(&Change::Added(node(address, "10.244.0.0/24")), node_networks);
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_goes_with_the_last_node_that_has_it() {
+    fn an_address_is_removed_with_the_last_node_that_has_it() {
         let (clients, old) = (Clients::new(&[]), node("192.0.2.1", "10.244.0.0/24"));
         clients.set_synced();
         clients.apply(&Change::Added(old.clone()), node_networks);

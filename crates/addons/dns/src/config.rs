@@ -129,12 +129,12 @@ fn read(path: &str) -> String {
 /// Returns the upstream servers, without this server's own addresses, which would cause a forwarding loop.
 fn upstreams(resolv_conf: &str, own: &[SocketAddr]) -> Vec<SocketAddr> {
     let servers = resolv_conf::name_servers(resolv_conf).into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT));
-    servers.filter(|server| !own.iter().any(|bound| receives(*bound, *server))).collect()
+    servers.filter(|server| !own.iter().any(|bound| receives_packets_for(*bound, *server))).collect()
 }
 
 /// Returns whether a socket that is `bound` receives packets for `to`. One on `::` receives both IP families, and one
 /// on 0.0.0.0 only IPv4.
-fn receives(bound: SocketAddr, to: SocketAddr) -> bool {
+fn receives_packets_for(bound: SocketAddr, to: SocketAddr) -> bool {
     let anywhere = bound.ip().is_unspecified() && (bound.is_ipv6() || to.is_ipv4());
     bound == to || (anywhere && bound.port() == to.port() && to.ip().is_loopback())
 }
@@ -145,7 +145,7 @@ mod tests {
     use clap::Parser;
 
     #[test]
-    fn flags_are_parsed_and_mistakes_named() {
+    fn flags_are_parsed_and_errors_name_the_flag() {
         let load = |flag: &str| {
             let flags = ["kube-dns", "--kubeconfig=/k", "--resolv-conf=", "--metrics-bind-address=", flag];
             Config::load(Flags::try_parse_from(flags).expect("flags that parse"))
@@ -161,8 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn a_server_on_loopback_is_ours_only_on_our_port() {
-        let ours = |bound, to| receives(address(bound).expect("an address"), address(to).expect("an address"));
+    fn a_loopback_upstream_is_excluded_only_on_our_port() {
+        let ours =
+            |bound, to| receives_packets_for(address(bound).expect("an address"), address(to).expect("an address"));
         assert!(ours("0.0.0.0", "127.0.0.53") && ours("::", "127.0.0.1") && ours("10.0.0.1", "10.0.0.1"));
         assert!(!ours("0.0.0.0:1053", "127.0.0.53"));
         assert!(!ours("0.0.0.0", "::1"));

@@ -22,7 +22,7 @@ use crate::cache::{Cache, Dnssec, limit_ttls};
 /// How long to wait for one server before trying the next.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A UDP query is sent again after this time, because a datagram may be lost.
-const RESEND: Duration = Duration::from_secs(1);
+const RESEND_DELAY: Duration = Duration::from_secs(1);
 /// How long a server that failed is tried after the others.
 const FAILURE_PENALTY: Duration = Duration::from_secs(60);
 /// The most queries in flight, for each stub domain and for all other names. Further ones are refused.
@@ -32,7 +32,7 @@ const UDP_PAYLOAD: u16 = 1232;
 /// Some servers send more than the advertised size.
 const MAX_DATAGRAM_BYTES: usize = 8192;
 /// A query fails after this many datagrams that do not match it, because someone may be guessing its ID.
-const MAX_STRAY: usize = 16;
+const MAX_MISMATCHED: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -57,7 +57,7 @@ pub enum Error {
     #[error("DNS server {server} did not respond within {SERVER_TIMEOUT:?}")]
     Timeout { server: SocketAddr },
     #[error("the response from DNS server {server} does not match the query")]
-    Stray { server: SocketAddr },
+    Mismatch { server: SocketAddr },
 }
 
 pub struct Forwarder {
@@ -68,33 +68,23 @@ pub struct Forwarder {
     stub_slots: HashMap<Name, Semaphore>,
     /// When each server last failed to respond.
     failures: Mutex<HashMap<SocketAddr, Instant>>,
-    cache: Cache,
+    pub(crate) cache: Cache,
     pub hits: Counter,
     pub misses: Counter,
 }
 
 impl Forwarder {
-    pub fn new(servers: Vec<SocketAddr>) -> Self {
+    pub fn new(servers: Vec<SocketAddr>, stubs: Vec<(Name, SocketAddr)>) -> Self {
         Self {
             servers,
-            stubs: Vec::new(),
             slots: Semaphore::new(MAX_CONCURRENT),
-            stub_slots: HashMap::new(),
+            stub_slots: stubs.iter().map(|(domain, _)| (domain.clone(), Semaphore::new(MAX_CONCURRENT))).collect(),
+            stubs,
             failures: Mutex::default(),
             cache: Cache::default(),
             hits: Counter::default(),
             misses: Counter::default(),
         }
-    }
-
-    #[must_use]
-    pub fn with_stubs(self, stubs: Vec<(Name, SocketAddr)>) -> Self {
-        let stub_slots = stubs.iter().map(|(domain, _)| (domain.clone(), Semaphore::new(MAX_CONCURRENT))).collect();
-        Self { stubs, stub_slots, ..self }
-    }
-
-    pub(crate) fn cache(&self) -> &Cache {
-        &self.cache
     }
 
     fn slots_for(&self, name: &Name) -> &Semaphore {
@@ -111,7 +101,7 @@ impl Forwarder {
     }
 
     /// Returns the cached response, or that of the first server that responds.
-    pub async fn ask(&self, name: &Name, record_type: RecordType, dnssec: Dnssec) -> Result<Message, Error> {
+    pub async fn query_upstream(&self, name: &Name, record_type: RecordType, dnssec: Dnssec) -> Result<Message, Error> {
         let key = (LowerName::new(name), record_type, dnssec);
         if let Some(message) = self.cache.get(&key, Instant::now()) {
             self.hits.inc();
@@ -125,7 +115,7 @@ impl Forwarder {
             self.failures.lock().get(server).copied().filter(|at| at.elapsed() < FAILURE_PENALTY)
         });
         for server in &servers {
-            result = ask_server(*server, question(name, record_type, dnssec)).await;
+            result = query_server(*server, question(name, record_type, dnssec)).await;
             self.failures.lock().extend(result.is_err().then(|| (*server, Instant::now())));
             match &mut result {
                 Ok(message) => {
@@ -142,7 +132,7 @@ impl Forwarder {
     }
 }
 
-async fn ask_server(server: SocketAddr, question: Message) -> Result<Message, Error> {
+async fn query_server(server: SocketAddr, question: Message) -> Result<Message, Error> {
     let bytes = question.to_vec().map_err(Error::Encode)?;
     let over_udp = tokio::time::timeout(SERVER_TIMEOUT, udp(server, &question, &bytes)).await;
     if let Some(answer) = over_udp.map_err(|_| Error::Timeout { server })?? {
@@ -172,10 +162,10 @@ async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Opt
     socket.connect(server).await.map_err(failed)?;
     socket.send(bytes).await.map_err(failed)?;
     let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
-    if tokio::time::timeout(RESEND, socket.ready(Interest::READABLE | Interest::ERROR)).await.is_err() {
+    if tokio::time::timeout(RESEND_DELAY, socket.ready(Interest::READABLE | Interest::ERROR)).await.is_err() {
         socket.send(bytes).await.map_err(failed)?;
     }
-    for _ in 0..MAX_STRAY {
+    for _ in 0..MAX_MISMATCHED {
         let length = socket.recv(&mut buffer).await.map_err(failed)?;
         if Header::from_bytes(&buffer[..length])
             .is_ok_and(|header| header.metadata.id == question.metadata.id && header.metadata.truncation)
@@ -183,12 +173,12 @@ async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Opt
             return Ok(None);
         }
         if let Ok(answer) = Message::from_vec(&buffer[..length])
-            && answers(&answer, question)
+            && is_response_to(&answer, question)
         {
             return Ok(Some(answer));
         }
     }
-    Err(Error::Stray { server })
+    Err(Error::Mismatch { server })
 }
 
 async fn tcp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Message, Error> {
@@ -201,15 +191,15 @@ async fn tcp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Mes
     let mut buffer = vec![0; usize::from(length)];
     stream.read_exact(&mut buffer).await.map_err(failed)?;
     let answer = Message::from_vec(&buffer).map_err(|source| Error::Decode { server, source })?;
-    if answers(&answer, question) { Ok(answer) } else { Err(Error::Stray { server }) }
+    if is_response_to(&answer, question) { Ok(answer) } else { Err(Error::Mismatch { server }) }
 }
 
 /// Returns whether a response matches a query. Some servers omit the question from an error response.
-fn answers(answer: &Message, question: &Message) -> bool {
-    let is_turned_down = !matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+fn is_response_to(answer: &Message, question: &Message) -> bool {
+    let is_error = !matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
     answer.metadata.id == question.metadata.id
         && answer.metadata.message_type == MessageType::Response
-        && (answer.queries == question.queries || (answer.queries.is_empty() && is_turned_down))
+        && (answer.queries == question.queries || (answer.queries.is_empty() && is_error))
 }
 
 #[cfg(test)]
@@ -221,19 +211,19 @@ mod tests {
         let (name, at) =
             (|text| Name::from_ascii(text).expect("a name"), |port| SocketAddr::from(([10, 0, 0, 1], port)));
         let stubs = vec![(name("corp."), at(2)), (name("lab.corp."), at(3)), (name("corp."), at(4))];
-        let forwarder = Forwarder::new(vec![at(1)]).with_stubs(stubs);
+        let forwarder = Forwarder::new(vec![at(1)], stubs);
         assert_eq!(forwarder.servers_for(&name("a.CORP.")), [at(2), at(4)]);
         assert_eq!(forwarder.servers_for(&name("a.lab.corp.")), [at(3)]);
         assert_eq!(forwarder.servers_for(&name("notcorp.")), [at(1)]);
     }
 
     #[test]
-    fn only_a_refusal_may_leave_the_question_out() {
+    fn only_an_error_response_may_omit_the_question() {
         let asked = question(&Name::root(), RecordType::A, Dnssec::default());
         for (code, counts) in
             [(ResponseCode::Refused, true), (ResponseCode::NXDomain, false), (ResponseCode::NoError, false)]
         {
-            assert_eq!(answers(&Message::error_msg(asked.metadata.id, OpCode::Query, code), &asked), counts);
+            assert_eq!(is_response_to(&Message::error_msg(asked.metadata.id, OpCode::Query, code), &asked), counts);
         }
     }
 
@@ -241,10 +231,10 @@ mod tests {
     async fn a_stub_domain_uses_up_only_its_own_slots() {
         let name = |text| Name::from_ascii(text).expect("a name");
         let stubs = vec![(name("corp."), SocketAddr::from(([10, 0, 0, 1], 53)))];
-        let forwarder = Forwarder::new(Vec::new()).with_stubs(stubs);
+        let forwarder = Forwarder::new(Vec::new(), stubs);
         forwarder.slots_for(&name("a.corp.")).forget_permits(MAX_CONCURRENT);
-        let within = forwarder.ask(&name("b.corp."), RecordType::A, Dnssec::default()).await;
-        let outside = forwarder.ask(&name("example."), RecordType::A, Dnssec::default()).await;
+        let within = forwarder.query_upstream(&name("b.corp."), RecordType::A, Dnssec::default()).await;
+        let outside = forwarder.query_upstream(&name("example."), RecordType::A, Dnssec::default()).await;
         assert!(matches!((within, outside), (Err(Error::Busy), Err(Error::NoServer))));
     }
 }

@@ -29,7 +29,7 @@ use crate::zone::{Answer, answer};
 /// The longest CNAME chain that is followed.
 const MAX_ALIASES: usize = 8;
 /// The timeout for following a whole search path. After it, the pod follows the path itself, with its own timeouts.
-const WALK_TIMEOUT: Duration = Duration::from_secs(1);
+const AUTOPATH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest UDP response, whatever size the client advertises. A larger one could be fragmented.
 const UDP_PAYLOAD: u16 = 1232;
 const UDP_PAYLOAD_MIN: u16 = 512;
@@ -37,19 +37,18 @@ const EDNS_BYTES: usize = 11;
 /// The size of the header and the question, without the text of the name.
 const HEADER_BYTES: usize = 18;
 
-/// Cheap to clone.
+/// Answers queries from the index or through the forwarder. Clones share their state.
 #[derive(Clone)]
 pub struct Handler {
-    index: Arc<RwLock<Index>>,
-    forwarder: Arc<Forwarder>,
-    pub(crate) clients: Arc<Clients>,
+    pub index: Arc<RwLock<Index>>,
+    pub forwarder: Arc<Forwarder>,
+    pub clients: Arc<Clients>,
     /// Until the first full list, an unknown name may still exist.
-    synced: Arc<AtomicBool>,
-    autopath: Option<Arc<Autopath>>,
-    metrics: Metrics,
+    pub synced: Arc<AtomicBool>,
+    pub autopath: Option<Arc<Autopath>>,
+    pub metrics: Metrics,
 }
 
-/// The content of a response.
 #[derive(Debug)]
 struct Reply {
     code: ResponseCode,
@@ -72,32 +71,18 @@ impl Reply {
         Self { code, source, body: Body::None }
     }
 
-    fn ours(code: ResponseCode, body: Body) -> Self {
+    fn from_cluster(code: ResponseCode, body: Body) -> Self {
         Self { code, source: Source::Kubernetes, body }
     }
 }
 
 impl Handler {
-    pub fn new(
-        index: Arc<RwLock<Index>>,
-        forwarder: Arc<Forwarder>,
-        clients: Arc<Clients>,
-        synced: Arc<AtomicBool>,
-        metrics: Metrics,
-    ) -> Self {
-        Self { index, forwarder, clients, synced, autopath: None, metrics }
-    }
-
-    #[must_use]
-    pub fn with_autopath(self, autopath: Option<Arc<Autopath>>) -> Self {
-        Self { autopath, ..self }
-    }
-
     /// Returns the encoded response to an encoded query. A message that is not a query gets none, or two servers could
     /// be made to answer each other forever.
     pub async fn answer(&self, question: Vec<u8>, from: SocketAddr, protocol: Protocol) -> Option<Vec<u8>> {
-        // The client may be a pod that is not known yet. Resolvers retry after silence, but not after a refusal.
-        if !self.clients.admit_soon(from.ip()).await {
+        // Send no response, because the client may be a pod that is not known yet. Resolvers retry after a timeout, but
+        // not after REFUSED.
+        if !self.clients.admit_or_wait(from.ip()).await {
             return None;
         }
         let started = Instant::now();
@@ -109,7 +94,7 @@ impl Handler {
         self.respond(&request, &reply, record_type, ResponseHandle::new(from, sender, protocol)).await;
         self.metrics.response(reply.code, reply.source, started.elapsed());
         let response = sent.next().await?.into_parts().0;
-        self.metrics.exchange(protocol == Protocol::Tcp, request_bytes, response.len(), dnssec(&request).ok);
+        self.metrics.record_sizes(protocol == Protocol::Tcp, request_bytes, response.len(), dnssec(&request).ok);
         Some(response)
     }
 
@@ -130,33 +115,33 @@ impl Handler {
         }
         let reply = self.resolve(info.query.name(), record_type, dnssec(request)).await;
         if reply.code == ResponseCode::NXDomain && self.autopath.is_some() {
-            let walk = Box::pin(self.walk(info.src.ip(), info.query.name(), record_type));
-            return (tokio::time::timeout(WALK_TIMEOUT, walk).await.ok().flatten().unwrap_or(reply), record_type);
+            let walk = Box::pin(self.follow_search_path(info.src.ip(), info.query.name(), record_type));
+            return (tokio::time::timeout(AUTOPATH_TIMEOUT, walk).await.ok().flatten().unwrap_or(reply), record_type);
         }
         (reply, record_type)
     }
 
-    /// Follows the rest of the client's search path, and returns the records of the first name that exists behind a
-    /// CNAME.
+    /// Follows the rest of the client's search path, and returns a CNAME to the first name that exists, followed by its
+    /// records.
     ///
     /// If that name has no records of the type, the CNAME is omitted, because some resolvers continue searching after
     /// an empty response, but none after a CNAME.
-    async fn walk(&self, client: IpAddr, asked: &Name, record_type: RecordType) -> Option<Reply> {
+    async fn follow_search_path(&self, client: IpAddr, queried: &Name, record_type: RecordType) -> Option<Reply> {
         let exists = |name: &Name| self.look_up(&LowerName::new(name), record_type).0 != Answer::NxDomain;
-        for name in self.autopath.as_ref()?.after(client, asked, exists) {
+        for name in self.autopath.as_ref()?.remaining_names(client, queried, exists) {
             let reply = self.resolve(&LowerName::new(&name), record_type, Dnssec::default()).await;
             match reply.code {
                 ResponseCode::NXDomain => continue,
-                ResponseCode::NoError => self.metrics.walked(),
+                ResponseCode::NoError => self.metrics.count_autopath(),
                 _ => return None,
             }
             let found = self.sections(&reply, record_type).answers;
             if found.is_empty() {
-                return Some(Reply::ours(reply.code, Body::Absent(Box::new(self.index.read().soa().clone()))));
+                return Some(Reply::from_cluster(reply.code, Body::Absent(Box::new(self.index.read().soa().clone()))));
             }
-            let alias = Record::from_rdata(asked.clone(), TTL, RData::CNAME(CNAME(name)));
+            let alias = Record::from_rdata(queried.clone(), TTL, RData::CNAME(CNAME(name)));
             let records = std::iter::once(alias).chain(found.into_iter().cloned()).collect();
-            return Some(Reply::ours(reply.code, Body::Records(records)));
+            return Some(Reply::from_cluster(reply.code, Body::Records(records)));
         }
         None
     }
@@ -164,13 +149,13 @@ impl Handler {
     async fn resolve(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {
         let (found, soa) = self.look_up(name, record_type);
         match found {
-            Answer::Entry(entry) => Reply::ours(ResponseCode::NoError, Body::Entry(entry)),
-            Answer::Records(records) => Reply::ours(ResponseCode::NoError, Body::Records(records)),
-            Answer::NotOurs => self.forward(name, record_type, dnssec).await,
-            Answer::Alias(alias) => self.follow(*alias, record_type).await,
+            Answer::Entry(entry) => Reply::from_cluster(ResponseCode::NoError, Body::Entry(entry)),
+            Answer::Records(records) => Reply::from_cluster(ResponseCode::NoError, Body::Records(records)),
+            Answer::External => self.forward(name, record_type, dnssec).await,
+            Answer::Alias(alias) => self.follow_cname(*alias, record_type).await,
             _ if !self.synced.load(Ordering::Relaxed) => Reply::error(ResponseCode::ServFail, Source::Kubernetes),
-            Answer::NoData => Reply::ours(ResponseCode::NoError, Body::Absent(soa)),
-            Answer::NxDomain => Reply::ours(ResponseCode::NXDomain, Body::Absent(soa)),
+            Answer::NoData => Reply::from_cluster(ResponseCode::NoError, Body::Absent(soa)),
+            Answer::NxDomain => Reply::from_cluster(ResponseCode::NXDomain, Body::Absent(soa)),
         }
     }
 
@@ -180,13 +165,13 @@ impl Handler {
     }
 
     /// Follows a CNAME. It is returned even if its target cannot be resolved, because the client may be able to.
-    async fn follow(&self, (alias, target): (Record, Name), record_type: RecordType) -> Reply {
+    async fn follow_cname(&self, (alias, target): (Record, Name), record_type: RecordType) -> Reply {
         let mut records = vec![alias];
         let mut next = Some(target);
         while let Some(target) = next.take().filter(|_| records.len() <= MAX_ALIASES) {
             match self.look_up(&LowerName::new(&target), record_type).0 {
                 Answer::Entry(entry) => {
-                    records.extend(entry.records.iter().filter(|r| wanted(r, record_type)).cloned());
+                    records.extend(entry.records.iter().filter(|r| has_type(r, record_type)).cloned());
                 }
                 Answer::Records(more) => records.extend(more),
                 Answer::Alias(alias) => {
@@ -197,18 +182,18 @@ impl Handler {
                         next = Some(target);
                     }
                 }
-                Answer::NotOurs => {
-                    let found = self.forwarder.ask(&target, record_type, Dnssec::default()).await;
+                Answer::External => {
+                    let found = self.forwarder.query_upstream(&target, record_type, Dnssec::default()).await;
                     records.extend(found.map_or_else(|_| vec![], |m| m.answers));
                 }
                 Answer::NoData | Answer::NxDomain => {}
             }
         }
-        Reply::ours(ResponseCode::NoError, Body::Records(records))
+        Reply::from_cluster(ResponseCode::NoError, Body::Records(records))
     }
 
     async fn forward(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {
-        match self.forwarder.ask(name, record_type, dnssec).await {
+        match self.forwarder.query_upstream(name, record_type, dnssec).await {
             Ok(message) => Reply {
                 code: message.metadata.response_code,
                 source: Source::Forward,
@@ -226,20 +211,21 @@ impl Handler {
         metadata.recursion_available = true;
         metadata.authentic_data =
             dnssec(request).ok && matches!(&reply.body, Body::Forwarded(message) if message.metadata.authentic_data);
-        let edns = request.edns.as_ref().map(accepted);
+        let edns = request.edns.as_ref().map(response_edns);
         let mut builder = MessageResponseBuilder::from_message_request(request);
         if let Some(edns) = &edns {
             builder.edns(edns);
         }
         let mut sections = self.sections(reply, record_type);
         // Most responses are a single cluster record, which is not worth encoding twice to check its size.
-        let is_small = reply.source == Source::Kubernetes && sections.is_address_or_absence();
+        let is_small = reply.source == Source::Kubernetes && sections.is_one_address_or_empty();
         if let Ok(info) = request.request_info()
             && !is_small
         {
             let datagram = edns.as_ref().map_or(UDP_PAYLOAD_MIN, Edns::max_payload);
-            let room = usize::from(if info.protocol == Protocol::Udp { datagram } else { u16::MAX });
-            metadata.truncation = sections.cut(info.query.name(), room - if edns.is_some() { EDNS_BYTES } else { 0 });
+            let max_bytes = usize::from(if info.protocol == Protocol::Udp { datagram } else { u16::MAX });
+            metadata.truncation =
+                sections.truncate(info.query.name(), max_bytes - if edns.is_some() { EDNS_BYTES } else { 0 });
         }
         let none: [&Record; 0] = [];
         let response = builder.build(metadata, sections.answers, sections.authorities, none, sections.additionals);
@@ -252,7 +238,7 @@ impl Handler {
         let mut sections = Sections::default();
         match &reply.body {
             Body::Entry(entry) => {
-                sections.answers.extend(entry.records.iter().filter(|record| wanted(record, record_type)));
+                sections.answers.extend(entry.records.iter().filter(|record| has_type(record, record_type)));
                 if record_type == RecordType::SRV {
                     sections.additionals.extend(&entry.glue);
                 }
@@ -269,8 +255,8 @@ impl Handler {
         // Rotate each record set, to spread the load of clients that use the first record. A CNAME stays before its
         // target.
         for set in sections.answers.chunk_by_mut(|a, b| a.record_type() == b.record_type() && a.name == b.name) {
-            let turn = rand::random_range(..set.len());
-            set.rotate_left(turn);
+            let offset = rand::random_range(..set.len());
+            set.rotate_left(offset);
         }
         sections
     }
@@ -284,7 +270,7 @@ struct Sections<'a> {
 }
 
 impl Sections<'_> {
-    fn is_address_or_absence(&self) -> bool {
+    fn is_one_address_or_empty(&self) -> bool {
         match self.answers[..] {
             [] => true,
             [one] => one.record_type().is_ip_addr(),
@@ -292,13 +278,13 @@ impl Sections<'_> {
         }
     }
 
-    /// Drops the records that do not fit into `room` bytes, and returns whether the response must be marked as
+    /// Drops the records that do not fit into `max_bytes` bytes, and returns whether the response must be marked as
     /// truncated. hickory can truncate too, but includes the start of the first record that does not fit.
-    fn cut(&mut self, asked: &Name, room: usize) -> bool {
+    fn truncate(&mut self, queried: &Name, max_bytes: usize) -> bool {
         let needed = self.answers.len() + self.authorities.len();
-        let (mut bytes, room) = (Vec::new(), room.saturating_sub(HEADER_BYTES + asked.len()));
+        let (mut bytes, max_bytes) = (Vec::new(), max_bytes.saturating_sub(HEADER_BYTES + queried.len()));
         let (mut encoder, mut fits) = (BinEncoder::new(&mut bytes), true);
-        encoder.set_max_size(u16::try_from(room).unwrap_or(u16::MAX));
+        encoder.set_max_size(u16::try_from(max_bytes).unwrap_or(u16::MAX));
         for section in [&mut self.answers, &mut self.authorities, &mut self.additionals] {
             section.retain(|record| {
                 fits = fits && record.emit(&mut encoder).is_ok();
@@ -309,7 +295,7 @@ impl Sections<'_> {
     }
 }
 
-fn accepted(offered: &Edns) -> Edns {
+fn response_edns(offered: &Edns) -> Edns {
     let mut edns = Edns::new();
     edns.set_max_payload(offered.max_payload().clamp(UDP_PAYLOAD_MIN, UDP_PAYLOAD));
     edns.set_dnssec_ok(offered.flags().dnssec_ok);
@@ -321,7 +307,7 @@ fn dnssec(request: &Request) -> Dnssec {
     Dnssec { ok, checking_disabled: request.metadata.checking_disabled }
 }
 
-fn wanted(record: &Record, record_type: RecordType) -> bool {
+fn has_type(record: &Record, record_type: RecordType) -> bool {
     record_type == RecordType::ANY || record.record_type() == record_type
 }
 
@@ -339,9 +325,17 @@ mod tests {
         let zone = Name::from_ascii("cluster.local.").expect("a name");
         let mut question = Message::new(7, MessageType::Query, OpCode::Query);
         question.add_query(hickory_proto::op::Query::query(zone.clone(), RecordType::SOA));
-        let (index, forwarder) = (Arc::new(RwLock::new(Index::new(zone))), Arc::new(Forwarder::new(Vec::new())));
+        let (index, forwarder) =
+            (Arc::new(RwLock::new(Index::new(zone))), Arc::new(Forwarder::new(Vec::new(), Vec::new())));
         let metrics = Metrics::register(&mut Default::default(), &forwarder.hits, &forwarder.misses);
-        let handler = Handler::new(index, forwarder, Arc::new(Clients::new(&[])), Arc::default(), metrics);
+        let handler = Handler {
+            index,
+            forwarder,
+            clients: Arc::new(Clients::new(&[])),
+            synced: Arc::default(),
+            autopath: None,
+            metrics,
+        };
         handler.clients.set_synced();
         for (from, is_answered) in [("127.0.0.1:9", true), ("10.0.0.1:9", false)] {
             let (bytes, from) = (question.to_vec().expect("encodes"), from.parse().expect("an address"));

@@ -16,7 +16,7 @@ use crate::records::{Entry, ServiceRecords, TTL, child};
 const SPEC_VERSION: &str = "1.1.0";
 const NEGATIVE_TTL: u32 = 5;
 
-/// Namespace and name.
+/// The namespace and name of a Service.
 pub type Key = (String, String);
 
 pub struct Index {
@@ -25,24 +25,23 @@ pub struct Index {
     soa: Record,
     names: HashMap<LowerName, Node, ahash::RandomState>,
     reverse: HashMap<IpAddr, Vec<(Key, Record)>, ahash::RandomState>,
-    owned: HashMap<Key, Owned, ahash::RandomState>,
+    owned: HashMap<Key, ServiceNames, ahash::RandomState>,
 }
 
 #[derive(Debug, Default)]
 struct Node {
     entry: Option<Arc<Entry>>,
-    /// The reference count, from names below this one and from namespaces.
-    held: usize,
+    /// How many subdomains and namespaces keep this name in the index, even if it has no records.
+    references: usize,
 }
 
-/// The names and addresses that belong to one Service.
+/// The names and addresses that one Service has in the index.
 #[derive(Debug, Default)]
-struct Owned {
+struct ServiceNames {
     forward: Vec<LowerName>,
     reverse: Vec<IpAddr>,
 }
 
-/// The result of a lookup.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found {
     Entry(Arc<Entry>),
@@ -74,7 +73,7 @@ impl Index {
         }
         for label in ["svc", "pod"] {
             if let Some(name) = child(&index.zone, label) {
-                index.hold(&LowerName::new(&name));
+                index.retain(&LowerName::new(&name));
             }
         }
         index
@@ -106,9 +105,9 @@ impl Index {
         all().filter(|record| Some(labels(record)) == least).cloned().collect()
     }
 
-    /// A namespace's own names exist as long as it does, whether or not there is a Service in it.
+    /// Adds `<namespace>.svc` and `<namespace>.pod`, which exist even if the namespace has no Service.
     pub fn add_namespace(&mut self, namespace: &str) {
-        self.namespace_names(namespace).into_iter().for_each(|name| self.hold(&name));
+        self.namespace_names(namespace).into_iter().for_each(|name| self.retain(&name));
     }
 
     pub fn remove_namespace(&mut self, namespace: &str) {
@@ -127,14 +126,14 @@ impl Index {
         for name in old.forward.iter().filter(|name| !records.forward.contains_key(*name)) {
             self.unset(name);
         }
-        let mut owned = Owned::default();
+        let mut owned = ServiceNames::default();
         for (name, entry) in records.forward {
             owned.forward.push(name.clone());
             self.set(name, entry);
         }
         for (ip, name) in records.reverse {
             owned.reverse.push(ip);
-            let record = Record::from_rdata(arpa(ip), TTL, RData::PTR(PTR(name)));
+            let record = Record::from_rdata(Name::from(ip), TTL, RData::PTR(PTR(name)));
             self.reverse.entry(ip).or_default().push((key.clone(), record));
         }
         self.owned.insert(key.clone(), owned);
@@ -145,12 +144,9 @@ impl Index {
         self.owned.remove(key);
     }
 
-    pub fn len(&self) -> usize {
+    /// Counts the names that have records.
+    pub fn name_count(&self) -> usize {
         self.names.values().filter(|node| node.entry.is_some()).count()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 
     fn remove_reverse(&mut self, key: &Key, ips: &[IpAddr]) {
@@ -167,7 +163,7 @@ impl Index {
         let node = self.names.entry(name.clone()).or_default();
         let is_new = node.entry.replace(Arc::new(entry)).is_none();
         if is_new {
-            self.hold_ancestors(&name);
+            self.retain_ancestors(&name);
         }
     }
 
@@ -176,15 +172,15 @@ impl Index {
         if node.entry.take().is_none() {
             return;
         }
-        if node.held == 0 {
+        if node.references == 0 {
             self.names.remove(name);
         }
         self.release_ancestors(name);
     }
 
-    fn hold(&mut self, name: &LowerName) {
-        self.names.entry(name.clone()).or_default().held += 1;
-        self.hold_ancestors(name);
+    fn retain(&mut self, name: &LowerName) {
+        self.names.entry(name.clone()).or_default().references += 1;
+        self.retain_ancestors(name);
     }
 
     fn release(&mut self, name: &LowerName) {
@@ -192,9 +188,9 @@ impl Index {
         self.release_ancestors(name);
     }
 
-    fn hold_ancestors(&mut self, name: &LowerName) {
+    fn retain_ancestors(&mut self, name: &LowerName) {
         for ancestor in self.ancestors(name) {
-            self.names.entry(ancestor).or_default().held += 1;
+            self.names.entry(ancestor).or_default().references += 1;
         }
     }
 
@@ -206,8 +202,8 @@ impl Index {
 
     fn release_one(&mut self, name: &LowerName) {
         let Some(node) = self.names.get_mut(name) else { return };
-        node.held = node.held.saturating_sub(1);
-        if node.held == 0 && node.entry.is_none() {
+        node.references = node.references.saturating_sub(1);
+        if node.references == 0 && node.entry.is_none() {
             self.names.remove(name);
         }
     }
@@ -222,8 +218,4 @@ impl Index {
         }
         ancestors
     }
-}
-
-fn arpa(ip: IpAddr) -> Name {
-    Name::from(ip)
 }

@@ -22,7 +22,7 @@ const SIZE_BUCKETS: [f64; 14] =
     [0.0, 100.0, 200.0, 300.0, 400.0, 511.0, 1023.0, 2047.0, 4095.0, 8291.0, 16e3, 32e3, 48e3, 64e3];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Request {
+struct RequestLabels {
     server: &'static str,
     zone: &'static str,
     view: &'static str,
@@ -32,7 +32,7 @@ struct Request {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Response {
+struct ResponseLabels {
     server: &'static str,
     zone: &'static str,
     view: &'static str,
@@ -40,12 +40,8 @@ struct Response {
     plugin: &'static str,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ServerLabels {
-    server: &'static str,
-    zone: &'static str,
-    view: &'static str,
-}
+/// The labels of metrics that have no others.
+const SERVER_LABELS: [(&str, &str); 3] = [("server", SERVER), ("zone", "."), ("view", "")];
 
 /// The sizes of the messages of one protocol.
 #[derive(Debug, Clone)]
@@ -65,10 +61,10 @@ pub enum Source {
 
 #[derive(Debug, Clone)]
 pub struct Metrics {
-    requests: Family<Request, Counter>,
-    responses: Family<Response, Counter>,
-    durations: Family<ServerLabels, Histogram, fn() -> Histogram>,
-    walks: Family<[(&'static str, &'static str); 1], Counter>,
+    requests: Family<RequestLabels, Counter>,
+    responses: Family<ResponseLabels, Counter>,
+    durations: Family<[(&'static str, &'static str); 3], Histogram>,
+    autopath_successes: Family<[(&'static str, &'static str); 1], Counter>,
     dnssec_requests: Counter,
     udp: Sizes,
     tcp: Sizes,
@@ -87,14 +83,12 @@ impl Metrics {
             }
         });
         let dnssec_requests = Family::<_, Counter>::default();
-        let dnssec_counter =
-            dnssec_requests.get_or_create(&ServerLabels { server: SERVER, zone: ".", view: "" }).clone();
         let metrics = Self {
             requests: Family::default(),
             responses: Family::default(),
             durations: Family::new_with_constructor(histogram),
-            walks: Family::default(),
-            dnssec_requests: dnssec_counter,
+            autopath_successes: Family::default(),
+            dnssec_requests: dnssec_requests.get_or_create_owned(&SERVER_LABELS),
             udp,
             tcp,
         };
@@ -111,12 +105,16 @@ impl Metrics {
         let cache = registry.sub_registry_with_prefix("cache");
         cache.register("hits", "The count of cache hits", cache_hits.clone());
         cache.register("misses", "The count of cache misses", cache_misses.clone());
-        registry.register("autopath_success", "Number of queries resolved by autopath", metrics.walks.clone());
+        registry.register(
+            "autopath_success",
+            "Number of queries resolved by autopath",
+            metrics.autopath_successes.clone(),
+        );
         metrics
     }
 
     /// Records the sizes of a request and its response, and the request's DNSSEC OK bit.
-    pub(crate) fn exchange(&self, tcp: bool, request_bytes: usize, response_bytes: usize, dnssec_ok: bool) {
+    pub(crate) fn record_sizes(&self, tcp: bool, request_bytes: usize, response_bytes: usize, dnssec_ok: bool) {
         let sizes = if tcp { &self.tcp } else { &self.udp };
         sizes.requests.observe(request_bytes as f64);
         sizes.responses.observe(response_bytes as f64);
@@ -125,12 +123,12 @@ impl Metrics {
         }
     }
 
-    pub fn walked(&self) {
-        self.walks.get_or_create(&[("server", SERVER)]).inc();
+    pub fn count_autopath(&self) {
+        self.autopath_successes.get_or_create(&[("server", SERVER)]).inc();
     }
 
     pub fn request(&self, record_type: RecordType, tcp: bool, ipv4: bool) {
-        let labels = Request {
+        let labels = RequestLabels {
             server: SERVER,
             zone: ".",
             view: "",
@@ -147,10 +145,9 @@ impl Metrics {
             Source::Forward => "forward",
             Source::Server => "",
         };
-        let labels = Response { server: SERVER, zone: ".", view: "", rcode: code_label(code), plugin };
+        let labels = ResponseLabels { server: SERVER, zone: ".", view: "", rcode: code_label(code), plugin };
         self.responses.get_or_create(&labels).inc();
-        let labels = ServerLabels { server: SERVER, zone: ".", view: "" };
-        self.durations.get_or_create(&labels).observe(took.as_secs_f64());
+        self.durations.get_or_create(&SERVER_LABELS).observe(took.as_secs_f64());
     }
 }
 
@@ -167,7 +164,7 @@ impl Collector for CacheEntries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let help = "Number of unexpired upstream answers in the cache.";
         let mut family = encoder.encode_descriptor("coredns_cache_entries", help, None, MetricType::Gauge)?;
-        let (positive, negative) = self.0.cache().count(Instant::now());
+        let (positive, negative) = self.0.cache.count(Instant::now());
         for (kind, count) in [("success", positive), ("denial", negative)] {
             let labels = [("server", SERVER), ("type", kind), ("view", ""), ("zones", ".")];
             ConstGauge::new(count).encode(family.encode_family(&labels)?)?;
@@ -178,19 +175,9 @@ impl Collector for CacheEntries {
 
 /// Maps a record type to one of a fixed set of labels, because clients can send any type.
 fn type_label(record_type: RecordType) -> &'static str {
+    use RecordType::{A, AAAA, ANY, CNAME, HTTPS, MX, NS, PTR, SOA, SRV, SVCB, TXT};
     match record_type {
-        RecordType::A => "A",
-        RecordType::AAAA => "AAAA",
-        RecordType::ANY => "ANY",
-        RecordType::CNAME => "CNAME",
-        RecordType::HTTPS => "HTTPS",
-        RecordType::MX => "MX",
-        RecordType::NS => "NS",
-        RecordType::PTR => "PTR",
-        RecordType::SOA => "SOA",
-        RecordType::SRV => "SRV",
-        RecordType::SVCB => "SVCB",
-        RecordType::TXT => "TXT",
+        A | AAAA | ANY | CNAME | HTTPS | MX | NS | PTR | SOA | SRV | SVCB | TXT => record_type.into(),
         _ => "other",
     }
 }

@@ -16,14 +16,14 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 /// The TTL of cluster records, in seconds.
 pub const TTL: u32 = 5;
-/// Weights of the SRV records of one name add up to this, but none is 0.
+/// The total weight that is divided among the SRV records of one name. Each gets at least 1.
 const SRV_WEIGHT: usize = 100;
 
 /// All records of one name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Entry {
     pub records: Vec<Record>,
-    /// Addresses of SRV targets, which go along with SRV records.
+    /// The address records of the SRV targets, for the additional section.
     pub glue: Vec<Record>,
 }
 
@@ -59,7 +59,7 @@ pub struct ServiceRecords {
 /// An endpoint's address and host label, with the ports it offers.
 type Endpoints = BTreeMap<(IpAddr, String), BTreeSet<(String, String, u16)>>;
 
-/// Derives the names. `zone` is the cluster's domain.
+/// Returns the records of a Service and its EndpointSlices. `zone` is the cluster domain.
 pub fn records_of<'a>(
     zone: &Name,
     service: &Service,
@@ -93,17 +93,17 @@ fn service_name(zone: &Name, service: &Service) -> Option<Name> {
     child(&namespace, service.metadata.name.as_deref()?)
 }
 
-/// None when the name would be too long.
+/// Prepends a label to `parent`. Returns `None` if the name would be too long.
 pub(crate) fn child(parent: &Name, label: &str) -> Option<Name> {
     parent.prepend_label(label.to_ascii_lowercase().as_bytes()).ok()
 }
 
-/// `10.244.0.5` as `10-244-0-5`.
+/// Formats `10.244.0.5` as `10-244-0-5`.
 fn dashed(ip: IpAddr) -> String {
     ip.to_string().replace(['.', ':'], "-")
 }
 
-/// An address in a record.
+/// Returns the data of an A or AAAA record.
 pub(crate) fn address_data(ip: IpAddr) -> RData {
     match ip {
         IpAddr::V4(ip) => RData::A(A(ip)),

@@ -25,23 +25,30 @@ use crate::metrics::{CacheEntries, Metrics};
 use crate::server::Sockets;
 
 /// How long the first queries wait in their sockets for the initial sync, instead of failing.
-const STARTING: Duration = Duration::from_secs(1);
+const INITIAL_SYNC_WAIT: Duration = Duration::from_secs(1);
 
 /// Runs until the token is cancelled and the lame duck period is over.
-pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<()> {
-    let token = daemon::shutdown::after(config.lameduck, &leaving);
+pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<()> {
+    let token = daemon::shutdown::after(config.lameduck, &shutdown);
     let client = client::connect::connect_at(&config.kubeconfig, "", "kube-dns")?;
     let sockets = Sockets::bind(&config.bind_addresses).await?;
-    let forwarder = Arc::new(Forwarder::new(config.upstreams.clone()).with_stubs(config.stubs.clone()));
+    let forwarder = Arc::new(Forwarder::new(config.upstreams.clone(), config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));
-    let metrics = serve_metrics(&config, &forwarder, &synced, leaving, &token).await?;
+    let metrics = serve_metrics(&config, &forwarder, &synced, shutdown, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
     let clients = Arc::new(Clients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
     let paths = config.autopath.clone().map(|searches| Autopath::new(&config.cluster_domain, searches));
     let paths = paths.transpose().context("--cluster-domain")?.map(Arc::new);
     tokio::spawn(watch_pods(client.clone(), clients.clone(), paths.clone(), token.clone()));
-    let handler = Handler::new(index.clone(), forwarder, clients.clone(), synced.clone(), metrics).with_autopath(paths);
+    let handler = Handler {
+        index: index.clone(),
+        forwarder,
+        clients: clients.clone(),
+        synced: synced.clone(),
+        autopath: paths,
+        metrics,
+    };
     let cluster = Arc::new(Cluster::new(config.cluster_domain, index.clone()));
     let watching = token.clone();
     let known = tokio::spawn(async move {
@@ -54,10 +61,10 @@ pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<(
         slices.synced().await;
         namespaces.synced().await;
         synced.store(true, Ordering::Relaxed);
-        let (services, slices, names) = (services.len(), slices.len(), index.read().len());
+        let (services, slices, names) = (services.len(), slices.len(), index.read().name_count());
         tracing::info!(services, slices, names, "synced DNS records for Services");
     });
-    let _ = tokio::time::timeout(STARTING, known).await;
+    let _ = tokio::time::timeout(INITIAL_SYNC_WAIT, known).await;
     tracing::info!(addresses = ?sockets.addresses()?, upstreams = ?config.upstreams, "serving DNS");
     daemon::notify::ready();
     let served = sockets.serve(handler, token).await;
@@ -69,7 +76,7 @@ async fn serve_metrics(
     config: &Config,
     forwarder: &Arc<Forwarder>,
     synced: &Arc<AtomicBool>,
-    leaving: CancellationToken,
+    shutdown: CancellationToken,
     token: &CancellationToken,
 ) -> anyhow::Result<Metrics> {
     let health = daemon::health::Health::new();
@@ -86,7 +93,7 @@ async fn serve_metrics(
     });
     health.ready(
         "shutdown",
-        move || if leaving.is_cancelled() { Err("process is shutting down".into()) } else { Ok(()) },
+        move || if shutdown.is_cancelled() { Err("process is shutting down".into()) } else { Ok(()) },
     );
     if let Some(address) = config.metrics_address {
         let listener = daemon::health::bind(address).await?;
@@ -113,7 +120,8 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
 }
 
 /// Without autopath, Pods are needed only if the CNI plugin assigns addresses outside the known networks. So the watch
-/// starts with the first unknown client. Nothing waits for it: a pod that is not known walks its search path itself.
+/// starts with the first unknown client. Startup does not wait for it, because an unknown pod follows its search path
+/// itself.
 async fn watch_pods(
     client: kube::Client,
     clients: Arc<Clients>,
@@ -121,7 +129,7 @@ async fn watch_pods(
     token: CancellationToken,
 ) {
     if paths.is_none() {
-        clients.met_unknown().await;
+        clients.first_unknown_query().await;
     }
     Informer::builder(Api::<Pod>::all(client), watcher::Config::default())
         .trim(autopath::trim)

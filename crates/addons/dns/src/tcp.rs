@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::handler::Handler;
 
 /// A connection is closed if the client sends no query, or does not read its response, for this long.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTIONS: usize = 10_000;
 /// The limit per client address. It is high because all pods of a node may use the node's address.
 const MAX_PER_CLIENT: usize = 500;
@@ -72,12 +72,12 @@ async fn serve_connection(mut stream: TcpStream, from: SocketAddr, handler: Hand
 }
 
 async fn exchange(stream: &mut TcpStream, from: SocketAddr, handler: &Handler) -> anyhow::Result<()> {
-    let length = timeout(IDLE, stream.read_u16()).await??;
+    let length = timeout(IDLE_TIMEOUT, stream.read_u16()).await??;
     let mut question = vec![0; usize::from(length)];
-    timeout(IDLE, stream.read_exact(&mut question)).await??;
+    timeout(IDLE_TIMEOUT, stream.read_exact(&mut question)).await??;
     let answer = handler.answer(question, from, Protocol::Tcp).await.context("invalid DNS query")?;
     let framed = [&u16::try_from(answer.len())?.to_be_bytes()[..], &answer].concat();
-    timeout(IDLE, stream.write_all(&framed)).await??;
+    timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await??;
     Ok(())
 }
 

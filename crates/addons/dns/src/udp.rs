@@ -42,12 +42,12 @@ pub async fn serve(udp: UdpSocket, handler: Handler) {
         let udp = &shared.0;
         let received = udp.async_io(Interest::READABLE, || receive(udp, &mut buffer, &mut control)).await;
         while answers.try_join_next().is_some() {}
-        let Ok((length, from, asked)) = received else { continue };
+        let Ok((length, from, local_address)) = received else { continue };
         let (shared, question) = (shared.clone(), buffer[..length].to_vec());
         answers.spawn(async move {
             let (udp, handler) = &*shared;
             let Some(answer) = handler.answer(question, from, Protocol::Udp).await else { return };
-            if let Err(error) = udp.async_io(Interest::WRITABLE, || send(udp, &answer, from, asked)).await {
+            if let Err(error) = udp.async_io(Interest::WRITABLE, || send(udp, &answer, from, local_address)).await {
                 tracing::debug!(%error, client = %from, "failed to send DNS response");
             }
         });
@@ -66,16 +66,16 @@ fn receive(
         v4.or_else(|| from.as_sockaddr_in6().map(|from| SocketAddrV6::from(*from).into()))
     });
     // Clear the interface, so that the routing table chooses it for the response.
-    let asked = message.cmsgs()?.find_map(|told| match told {
+    let local_address = message.cmsgs()?.find_map(|control| match control {
         ControlMessageOwned::Ipv4PacketInfo(info) => Some(LocalAddress::V4(in_pktinfo { ipi_ifindex: 0, ..info })),
         ControlMessageOwned::Ipv6PacketInfo(info) => Some(LocalAddress::V6(in6_pktinfo { ipi6_ifindex: 0, ..info })),
         _ => None,
     });
-    Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, asked))
+    Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, local_address))
 }
 
-fn send(udp: &UdpSocket, answer: &[u8], to: SocketAddr, asked: Option<LocalAddress>) -> io::Result<usize> {
-    let source = asked.as_ref().map(|asked| match asked {
+fn send(udp: &UdpSocket, answer: &[u8], to: SocketAddr, local_address: Option<LocalAddress>) -> io::Result<usize> {
+    let source = local_address.as_ref().map(|local_address| match local_address {
         LocalAddress::V4(info) => ControlMessage::Ipv4PacketInfo(info),
         LocalAddress::V6(info) => ControlMessage::Ipv6PacketInfo(info),
     });

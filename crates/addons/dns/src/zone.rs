@@ -8,7 +8,6 @@ use hickory_proto::rr::{LowerName, Name, RData, Record, RecordType};
 use crate::index::{Found, Index};
 use crate::records::{Entry, TTL, address_data};
 
-/// The result of a query.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
     /// The entry's records of the requested type. SRV records come with their targets' addresses.
@@ -20,7 +19,7 @@ pub enum Answer {
     NoData,
     NxDomain,
     /// The name is outside the cluster, and must be forwarded.
-    NotOurs,
+    External,
 }
 
 pub fn answer(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
@@ -44,10 +43,10 @@ fn alias(entry: &Entry) -> Option<Answer> {
 
 /// Answers a reverse lookup of a cluster address. Other addresses are forwarded.
 fn reverse(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
-    let Some(ip) = arpa_ip(name) else { return Answer::NotOurs };
+    let Some(ip) = arpa_ip(name) else { return Answer::External };
     let records = index.reverse(ip);
     match record_type {
-        _ if records.is_empty() => Answer::NotOurs,
+        _ if records.is_empty() => Answer::External,
         RecordType::PTR | RecordType::ANY => Answer::Records(records),
         _ => Answer::NoData,
     }
@@ -67,11 +66,11 @@ fn arpa_ip(name: &LowerName) -> Option<IpAddr> {
 /// Answers `10-244-0-5.<namespace>.pod.<zone>` with the address in the name, without checking that such a pod exists.
 fn pod(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     let pods = name.base_name().base_name();
-    let is_pod = pods.iter_first() == Some("pod") && pods.base_name() == *index.zone();
+    let is_pod = first_label(&pods) == Some("pod") && pods.base_name() == *index.zone();
     if !is_pod || index.find(&name.base_name()) == Found::Missing {
         return Answer::NxDomain;
     }
-    let Some(ip) = name.iter_first().and_then(undashed) else { return Answer::NxDomain };
+    let Some(ip) = first_label(name).and_then(parse_dashed_ip) else { return Answer::NxDomain };
     let record = Record::from_rdata(name.into(), TTL, address_data(ip));
     if record_type == RecordType::ANY || record.record_type() == record_type {
         Answer::Records(vec![record])
@@ -80,18 +79,11 @@ fn pod(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     }
 }
 
-fn undashed(label: &str) -> Option<IpAddr> {
+fn parse_dashed_ip(label: &str) -> Option<IpAddr> {
     let v4 = label.replace('-', ".").parse::<Ipv4Addr>().map(IpAddr::V4);
     v4.or_else(|_| label.replace('-', ":").parse::<Ipv6Addr>().map(IpAddr::V6)).ok()
 }
 
-trait FirstLabel {
-    fn iter_first(&self) -> Option<&str>;
-}
-
-impl FirstLabel for LowerName {
-    fn iter_first(&self) -> Option<&str> {
-        let name: &Name = self;
-        name.iter().next().and_then(|label| std::str::from_utf8(label).ok())
-    }
+fn first_label(name: &Name) -> Option<&str> {
+    std::str::from_utf8(name.iter().next()?).ok()
 }

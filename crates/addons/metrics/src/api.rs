@@ -77,7 +77,7 @@ struct List {
 enum Route<'a> {
     Document(Value),
     Nodes(Option<&'a str>),
-    /// A namespace, or all of them, and a name.
+    /// The namespace and the pod name. `None` selects all.
     Pods(Option<&'a str>, Option<&'a str>),
 }
 
@@ -118,13 +118,13 @@ impl Metrics {
     pub async fn answer(&self, path: &str, query: &str) -> Option<Answer> {
         let version = path.trim_matches('/').split('/').nth(2).unwrap_or_default();
         let versioned = |found: Option<Value>| found.map(|found| in_version(found, version));
-        let made = match route(path)? {
+        let result = match route(path)? {
             Route::Document(document) => Ok(Some(document)),
             Route::Nodes(name) => self.nodes(name, query).await.map(versioned),
             Route::Pods(namespace, name) => self.pods(namespace, name, query).await.map(versioned),
         };
-        Some(match made {
-            Ok(Some(made)) => (StatusCode::OK, JSON, made.to_string()),
+        Some(match result {
+            Ok(Some(result)) => (StatusCode::OK, JSON, result.to_string()),
             Ok(None) => {
                 let name = path.rsplit('/').next().unwrap_or_default();
                 let plural = if path.contains("/pods/") { "pods" } else { "nodes" };
@@ -227,8 +227,8 @@ fn containers(pod: &Object, (before, now): &Window) -> Option<Usage> {
     let all = own.map(|(key, used)| Some((&key.2, usage(*before.containers.get(key)?, *used)?)));
     let all = all.collect::<Option<Vec<_>>>()?;
     let (_, oldest) = all.iter().min_by_key(|(_, used)| used.at)?;
-    let shown = all.iter().map(|(name, used)| json!({"name": name, "usage": used.shown})).collect();
-    Some(Usage { at: oldest.at, seconds: oldest.seconds, shown })
+    let usage_json = all.iter().map(|(name, used)| json!({"name": name, "usage": used.usage_json})).collect();
+    Some(Usage { at: oldest.at, seconds: oldest.seconds, usage_json })
 }
 
 fn metrics(kind: &str, of: &Object, field: &str, used: &Usage) -> Value {
@@ -241,7 +241,7 @@ fn metrics(kind: &str, of: &Object, field: &str, used: &Usage) -> Value {
     }
     let window = format!("{:.3}s", used.seconds);
     json!({"kind": kind, "metadata": metadata, "timestamp": used.at.to_string(), "window": window,
-        field: used.shown})
+        field: used.usage_json})
 }
 
 /// Sets the `apiVersion` of an object, or of a list and its items.
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_its_containers() {
+    fn pod_metrics_list_all_containers() {
         let sample = |cpu: f64, at: i64| {
             let text = format!(
                 "container_cpu_usage_seconds_total{{container=\"c\",namespace=\"n\",pod=\"p\"}} {cpu}\n\
@@ -319,13 +319,13 @@ mod tests {
         };
         let pod: Object = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n"}})).expect("a pod");
         assert_eq!(containers(&pod, &(sample(1.0, 0), sample(3.0, 4))), None, "one has only just begun");
-        let found = containers(&pod, &(sample(1.0, 4), sample(3.0, 8))).expect("both ran").shown;
+        let found = containers(&pod, &(sample(1.0, 4), sample(3.0, 8))).expect("both ran").usage_json;
         assert_eq!(found[0], json!({"name": "c", "usage": {"cpu": "500000000n", "memory": "0Ki"}}));
         assert_eq!(found[1]["name"], "new");
     }
 
     #[test]
-    fn any_address_will_do() {
+    fn a_kubelet_is_reached_by_any_address_type() {
         let node =
             json!({"metadata": {"name": "n"}, "status": {"addresses": [{"type": "ExternalIP", "address": "::2"}]}});
         let url = resource_url(&serde_json::from_value(node).expect("a node"));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_brings_no_path() {
+    fn a_node_address_cannot_inject_a_url_path() {
         let address = json!({"type": "InternalIP", "address": "10.0.0.1/api?"});
         let node = json!({"metadata": {"name": "n"}, "status": {"addresses": [address]}});
         assert_eq!(resource_url(&serde_json::from_value(node).expect("a node")), None);

@@ -16,13 +16,13 @@ use tokio::time::Instant;
 use crate::sample::Sample;
 
 /// A sample that is younger than this is reused.
-const FRESH: SignedDuration = SignedDuration::from_secs(10);
+const MAX_REUSE_AGE: SignedDuration = SignedDuration::from_secs(10);
 /// A sample that is older than this is too old to be the baseline for current usage.
-const STALE: SignedDuration = SignedDuration::from_secs(90);
+const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_secs(90);
 /// The interval between the first two samples.
 const FIRST_WINDOW: Duration = Duration::from_secs(1);
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Room for thousands of containers.
+/// The size limit of a kubelet's response, which is enough for thousands of containers.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 
 /// Two samples, of which the second is the later.
@@ -36,7 +36,7 @@ pub struct Collector {
 struct Kubelet {
     client: Client,
     /// The last window. Concurrent requests for one node wait on this lock and share a scrape.
-    known: tokio::sync::Mutex<Option<Window>>,
+    last_window: tokio::sync::Mutex<Option<Window>>,
     /// The time of the last scrape, if it failed.
     failed: Mutex<Option<Instant>>,
 }
@@ -50,12 +50,13 @@ impl Collector {
     /// Returns `None` if the kubelet does not respond. One that failed recently is scraped again in the background,
     /// without waiting.
     pub async fn window(&self, node: &str, url: &str) -> Option<Window> {
-        let new = || Arc::new(Kubelet { client: self.client.clone(), known: None.into(), failed: Mutex::default() });
+        let new =
+            || Arc::new(Kubelet { client: self.client.clone(), last_window: None.into(), failed: Mutex::default() });
         let kubelet = self.nodes.lock().entry(node.to_owned()).or_insert_with(new).clone();
-        if !kubelet.has_failed_within(STALE) {
+        if !kubelet.has_failed_within(MAX_BASELINE_AGE) {
             return kubelet.window(node, url).await;
         }
-        if kubelet.known.try_lock().is_ok() {
+        if kubelet.last_window.try_lock().is_ok() {
             let (node, url) = (node.to_owned(), url.to_owned());
             tokio::spawn(async move { kubelet.window(&node, &url).await });
         }
@@ -63,8 +64,8 @@ impl Collector {
     }
 
     /// Drops the samples of deleted nodes.
-    pub fn retain(&self, is_there: impl Fn(&str) -> bool) {
-        self.nodes.lock().retain(|node, _| is_there(node));
+    pub fn retain(&self, exists: impl Fn(&str) -> bool) {
+        self.nodes.lock().retain(|node, _| exists(node));
     }
 }
 
@@ -74,15 +75,15 @@ impl Kubelet {
     }
 
     async fn window(&self, node: &str, url: &str) -> Option<Window> {
-        let mut known = self.known.lock().await;
-        if self.has_failed_within(FRESH) {
+        let mut last_window = self.last_window.lock().await;
+        if self.has_failed_within(MAX_REUSE_AGE) {
             return None;
         }
-        let newer = self.newer(known.as_ref(), url).await;
+        let newer = self.refresh(last_window.as_ref(), url).await;
         *self.failed.lock() = newer.is_err().then(Instant::now);
         match newer {
             Ok(window) => {
-                *known = Some(window.clone());
+                *last_window = Some(window.clone());
                 Some(window)
             }
             Err(error) => {
@@ -92,11 +93,11 @@ impl Kubelet {
         }
     }
 
-    async fn newer(&self, known: Option<&Window>, url: &str) -> anyhow::Result<Window> {
+    async fn refresh(&self, last_window: Option<&Window>, url: &str) -> anyhow::Result<Window> {
         let age = |sample: &Sample| Timestamp::now().duration_since(sample.at);
-        match known {
-            Some(window) if age(&window.1) < FRESH => Ok(window.clone()),
-            Some((earlier, last)) if age(last) < STALE => {
+        match last_window {
+            Some(window) if age(&window.1) < MAX_REUSE_AGE => Ok(window.clone()),
+            Some((earlier, last)) if age(last) < MAX_BASELINE_AGE => {
                 let next = self.scrape(url).await?;
                 Ok((Arc::new(last.baseline(earlier, &next)), next))
             }
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_kubelet_is_waited_for_once() {
+    async fn an_unresponsive_kubelet_delays_only_one_request() {
         let begun = Instant::now();
         let back = begun + 4 * SCRAPE_TIMEOUT;
         let service = tower::service_fn(move |_: Request<Body>| async move {

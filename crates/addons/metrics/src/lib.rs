@@ -32,12 +32,12 @@ pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
         Box::pin(async move { metrics.answer(&path, &query).await })
     });
     let names = flags.requestheader_allowed_names;
-    health.review_with(move |shown, path| match shown {
+    health.review_with(move |credential, path| match credential {
         // Tokens are for scrapers only. Requests for the API must pass the API server's authorization.
         Credential::Token(token) if matches!(path.as_str(), "/metrics" | "/metrics/slis") => {
             Box::pin(review_scraper(client.clone(), token, path))
         }
-        shown => Box::pin(std::future::ready(review(&names, &shown))),
+        credential => Box::pin(std::future::ready(check_client_certificate(&names, &credential))),
     });
     let certificate = ReloadingCert::load(&flags.tls_cert_file, &flags.tls_private_key_file)?;
     let clients = ClientAuth::Optional(&flags.requestheader_client_ca_file);
@@ -57,9 +57,9 @@ async fn review_scraper(client: client::kube::Client, token: String, path: Strin
 }
 
 /// Checks the common name of a client certificate. The TLS handshake has already verified its CA.
-fn review(names: &[String], shown: &Credential) -> StatusCode {
+fn check_client_certificate(names: &[String], credential: &Credential) -> StatusCode {
     let is_named = |der| pki::inspect::facts_of(der).is_ok_and(|facts| names.contains(&facts.common_name));
-    match shown {
+    match credential {
         Credential::Certificate(der) if names.is_empty() || is_named(der) => StatusCode::OK,
         _ => StatusCode::UNAUTHORIZED,
     }

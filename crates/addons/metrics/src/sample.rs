@@ -21,10 +21,10 @@ pub struct Reading {
 pub struct Usage {
     pub at: Timestamp,
     pub seconds: f64,
-    pub shown: Value,
+    pub usage_json: Value,
 }
 
-/// namespace, pod, container
+/// The namespace, pod name and container name.
 pub type Container = (String, String, String);
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -94,7 +94,7 @@ pub fn usage(before: Reading, now: Reading) -> Option<Usage> {
     #[allow(clippy::cast_possible_truncation)]
     let whole = |number: f64| number.round() as i64;
     let (cpu, memory) = (format!("{}n", whole(cpu * 1e9)), format!("{}Ki", whole(now.memory_bytes / 1024.0)));
-    fits.then(|| Usage { at, seconds, shown: json!({"cpu": cpu, "memory": memory}) })
+    fits.then(|| Usage { at, seconds, usage_json: json!({"cpu": cpu, "memory": memory}) })
 }
 
 #[cfg(test)]
@@ -126,14 +126,14 @@ mod tests {
             start_seconds: None,
         };
         let used = usage(at(1.0, 0), at(1.5, 10)).expect("it ran");
-        assert_eq!(used.shown, json!({"cpu": "50000000n", "memory": "4Ki"}));
+        assert_eq!(used.usage_json, json!({"cpu": "50000000n", "memory": "4Ki"}));
         assert_eq!(usage(at(2.0, 0), at(1.0, 10)), None, "it was started anew");
         assert_eq!(usage(at(1.0, 0), Reading { start_seconds: Some(5.0), ..at(2.0, 10) }), None, "so was this");
         assert_eq!(usage(at(1.0, 0), at(1.0, 0)), None);
     }
 
     #[test]
-    fn a_count_that_is_repeated_keeps_its_window() {
+    fn an_unchanged_measurement_keeps_its_window() {
         let [first, second, third] = [1, 2, 3].map(|n| {
             let text = format!("node_cpu_usage_seconds_total {n} {n}\ncontainer_cpu_usage_seconds_total {n} {n}");
             Sample::parse(&text, Timestamp::UNIX_EPOCH)

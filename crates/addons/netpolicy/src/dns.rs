@@ -1,4 +1,4 @@
-//! Makes kube-dns look as policies expect it: pods in `kube-system` with the label `k8s-app: kube-dns`.
+//! Lets NetworkPolicies select kube-dns in the usual way, as pods in `kube-system` with the label `k8s-app: kube-dns`.
 //!
 //! It actually runs on the addresses of the control-plane hosts, which no selector matches. For egress, each of those
 //! addresses therefore stands for such a pod. Only the Service's ports are allowed on it, because the other ports

@@ -1,9 +1,10 @@
 //! Chooses the plan to enforce while new peer watches sync.
+//! A policy change can need new pod watches. Until their initial list arrives, their pods are *unlisted*, and the plan
+//! cannot allow them. The latest plan is enforced anyway, so that no change waits for an unrelated list.
 //!
-//! The latest plan always applies, so no change waits for an unrelated list. It lacks no peer that a selector allowed
-//! before, because the former watches still run. It can lack pods that had access by address: through an `ipBlock`, a
-//! rule without peers, or no isolation. Such a pod keeps its access only while it is unlisted, only on the ports of a
-//! rule that may select it, and for at most [`GRACE`].
+//! Peers that a selector allowed before stay allowed, because the old watches still run. But an unlisted pod may have
+//! had access by address: through an `ipBlock`, a rule without peers, or because the local pod was not isolated. It
+//! keeps that access while it is unlisted, on the ports of the rules that may select it, and for at most [`GRACE`].
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::plan::{Direction, Filter, Plan, Policy, Subject, key};
+use crate::plan::{Direction, Filter, LocalPod, Plan, Policy, key};
 use crate::pods;
 use crate::rule::{self, Ports, Protocol, Rule};
 use crate::scope::{self, Scope};
@@ -37,7 +38,7 @@ type Range = Option<(Protocol, u16, u16)>;
 /// The allowed peers of each range, ordered and without overlaps.
 type Access = BTreeMap<Range, Vec<IpNet>>;
 
-/// Starts with an incomplete decision, expires at its deadline, and is reset by a complete decision.
+/// The grace period for unlisted pods. It starts when a [`Decision`] lacks peers, and is reset by one that has all.
 #[derive(Clone, Copy, Debug, Default)]
 enum Grace {
     #[default]
@@ -46,7 +47,7 @@ enum Grace {
     Expired,
 }
 
-/// Carries access over from one plan to the next, for a limited time.
+/// Keeps the access of unlisted pods from one plan to the next, for a limited time.
 #[derive(Debug, Default)]
 pub struct Handover {
     /// The last enforced plan, and the policies that it was made from.
@@ -119,14 +120,14 @@ impl Handover {
 }
 
 /// The part of a NetworkPolicy that a [`Rule`] was made from.
-struct Source<'a> {
+struct RuleSource<'a> {
     namespace: &'a str,
     peers: &'a [NetworkPolicyPeer],
     /// The ports of an egress rule, whose names are resolved in the peers.
     peer_ports: &'a [NetworkPolicyPort],
 }
 
-impl<'a> Source<'a> {
+impl<'a> RuleSource<'a> {
     fn of(policy: &'a NetworkPolicy, direction: Direction, index: usize) -> Option<Self> {
         let spec = policy.spec.as_ref()?;
         let (peers, ports) = match direction {
@@ -152,7 +153,7 @@ impl<'a> Source<'a> {
         if self.peer_ports.is_empty() { rule.ports.clone() } else { rule::ports(self.peer_ports, &[]) }
     }
 
-    /// Returns the most that `rule` can allow to unlisted pods, or `None` if it waits for no list.
+    /// Returns the widest access that `rule` could give to unlisted pods, or `None` if all of its peers are listed.
     fn undecided(&self, rule: &Rule, namespaces: &[Arc<Namespace>], synced: &BTreeSet<Scope>) -> Option<Rule> {
         let named = self.peer_ports.iter().filter(|port| matches!(port.port, Some(IntOrString::String(_))));
         let protocols = Vec::from_iter(named.filter_map(|port| Protocol::parse(port.protocol.as_deref())));
@@ -176,23 +177,23 @@ fn map_rules(
     filter: &Filter,
     direction: Direction,
     policies: &[Arc<NetworkPolicy>],
-    map: impl Fn(&Rule, Source<'_>) -> Option<Rule>,
+    map: impl Fn(&Rule, RuleSource<'_>) -> Option<Rule>,
 ) -> Vec<Vec<Rule>> {
     let by_name = BTreeMap::from_iter(policies.iter().map(|policy| (key(&policy.metadata), policy)));
     let mapped = filter.policies.iter().map(|policy| {
         if policy.name == UNLISTED {
             return policy.rules.clone();
         }
-        let source = |index| Source::of(by_name.get(&policy.name)?, direction, index);
+        let source = |index| RuleSource::of(by_name.get(&policy.name)?, direction, index);
         policy.rules.iter().enumerate().filter_map(|(index, rule)| map(rule, source(index)?)).collect()
     });
     mapped.collect()
 }
 
 /// Returns what the policies of `pod` allow, given the `rules` of each policy.
-fn access(pod: &Subject, rules: &[Vec<Rule>]) -> Access {
+fn access(pod: &LocalPod, rules: &[Vec<Rule>]) -> Access {
     union(pod.policies.iter().flat_map(|index| &rules[*index]).flat_map(|rule| {
-        let peers = rule.peers.clone().unwrap_or_else(|| everywhere().into());
+        let peers = rule.peers.clone().unwrap_or_else(|| all_addresses().into());
         ranges(rule, &pod.ips).into_iter().take(MAX_RANGES).map(move |range| (range, peers.clone()))
     }))
 }
@@ -235,14 +236,14 @@ fn intersect(a: &[IpNet], b: &[IpNet]) -> Vec<IpNet> {
     IpNet::aggregate(&common.copied().collect())
 }
 
-fn everywhere() -> [IpNet; 2] {
+fn all_addresses() -> [IpNet; 2] {
     [Ipv4Net::default().into(), Ipv6Net::default().into()]
 }
 
 /// Returns the addresses in other nodes' pod CIDRs that no known pod has.
 fn unlisted_addresses(decision: &Decision) -> Vec<IpNet> {
     let known = Vec::from_iter(decision.pods.iter().flat_map(|pod| pods::addresses(pod)).map(IpNet::from));
-    let others = everywhere().map(|family| rule::without(family, &known)).concat();
+    let others = all_addresses().map(|family| rule::without(family, &known)).concat();
     intersect(&others, &IpNet::aggregate(&decision.remote_cidrs))
 }
 
@@ -252,8 +253,8 @@ fn rule_for(range: Range, peers: Vec<IpNet>) -> Option<Rule> {
     (!peers.is_empty()).then_some(Rule { peers: Some(peers), ports })
 }
 
-/// Gives `pod` a policy with these rules, which it shares with pods that have the same.
-fn attach(rules: Vec<Rule>, pod: &mut Subject, policies: &mut Vec<Policy>) {
+/// Adds a policy with these rules to `pod`. Pods with equal rules share one policy.
+fn attach(rules: Vec<Rule>, pod: &mut LocalPod, policies: &mut Vec<Policy>) {
     if rules.is_empty() {
         return;
     }

@@ -8,12 +8,12 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, Network
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::dns;
-use super::pods::{self, Member, Pods};
+use super::pods::{self, AddressedPod, Pods};
 use super::rule::{self, Rule};
 
 /// The limit on rules and selectors per namespace and direction. The kernel's time is quadratic in their number, and
 /// all namespaces share a table.
-pub(crate) const MAX_WEIGHT: usize = 2_000;
+pub(crate) const MAX_RULE_COST: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
@@ -21,7 +21,7 @@ pub enum Direction {
     Ingress,
 }
 
-/// A direction that no policy of the cluster restricts has no entry.
+/// This node's rules for ingress and egress. A direction that no policy in the cluster restricts has no entry.
 pub type Plan = BTreeMap<Direction, Filter>;
 
 /// The rules of one direction. An address that belongs to none of `pods` is denied, because it may be that of a new pod
@@ -29,13 +29,13 @@ pub type Plan = BTreeMap<Direction, Filter>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filter {
     /// All pods of this node.
-    pub pods: Vec<Subject>,
+    pub pods: Vec<LocalPod>,
     /// The policies that select a pod of this node.
     pub policies: Vec<Policy>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subject {
+pub struct LocalPod {
     pub name: String,
     pub ips: Vec<IpAddr>,
     /// The indices of the policies that select the pod. Without any, it is not isolated. Otherwise, traffic that
@@ -55,11 +55,11 @@ impl Filter {
     }
 }
 
-/// `servers` are the stand-ins of [`dns`].
+/// Computes the rules for the pods on `node_name`. `servers` are the placeholder pods for kube-dns: see [`dns`].
 pub fn plan(node_name: &str, policies: &[Arc<NetworkPolicy>], pods: &Pods<'_>, servers: &Pods<'_>) -> Plan {
     let mut specs: Vec<Spec<'_>> = policies.iter().filter_map(|p| Some((&p.metadata, p.spec.as_ref()?))).collect();
     specs.sort_by_key(|(metadata, _)| (&metadata.namespace, &metadata.name));
-    let local: Vec<&Member<'_>> = pods.all().filter(|member| member.is_on(node_name)).collect();
+    let local: Vec<&AddressedPod<'_>> = pods.all().filter(|member| member.is_on(node_name)).collect();
     let planned = |direction| {
         let specs: Vec<Spec<'_>> = specs.iter().filter(|(_, spec)| restricts(spec, direction)).copied().collect();
         (!specs.is_empty()).then(|| (direction, filter(direction, &specs, &local, pods, servers)))
@@ -71,7 +71,7 @@ type Spec<'a> = (&'a ObjectMeta, &'a NetworkPolicySpec);
 
 pub(crate) fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool {
     match (spec.policy_types.as_deref().unwrap_or_default(), direction) {
-        // As the API server defaults it.
+        // Without `policyTypes`, apply the API server's defaults.
         ([], Direction::Ingress) => true,
         ([], Direction::Egress) => spec.egress.as_ref().is_some_and(|rules| !rules.is_empty()),
         (types, Direction::Ingress) => types.iter().any(|name| name == "Ingress"),
@@ -82,13 +82,14 @@ pub(crate) fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool 
 fn filter(
     direction: Direction,
     specs: &[Spec<'_>],
-    local: &[&Member<'_>],
+    local: &[&AddressedPod<'_>],
     pods: &Pods<'_>,
     servers: &Pods<'_>,
 ) -> Filter {
-    let subject = |m: &&Member<'_>| Subject { name: key(&m.pod.metadata), ips: m.ips.clone(), policies: Vec::new() };
+    let subject =
+        |m: &&AddressedPod<'_>| LocalPod { name: key(&m.pod.metadata), ips: m.ips.clone(), policies: Vec::new() };
     let mut filter = Filter { pods: local.iter().map(subject).collect(), policies: Vec::new() };
-    let mut spent = BTreeMap::new();
+    let mut total_cost = BTreeMap::new();
     for (metadata, spec) in specs {
         let mut selected = Vec::new();
         for (member, subject) in local.iter().zip(&mut filter.pods) {
@@ -98,11 +99,11 @@ fn filter(
             }
         }
         if !selected.is_empty() {
-            let spent = spent.entry(&metadata.namespace).or_insert(0);
-            let with_it = Some(*spent + weight(spec, direction)).filter(|all| *all <= MAX_WEIGHT);
-            *spent = with_it.unwrap_or(*spent);
+            let total_cost = total_cost.entry(&metadata.namespace).or_insert(0);
+            let new_total = Some(*total_cost + rule_cost(spec, direction)).filter(|all| *all <= MAX_RULE_COST);
+            *total_cost = new_total.unwrap_or(*total_cost);
             let rules = match direction {
-                _ if with_it.is_none() => {
+                _ if new_total.is_none() => {
                     tracing::warn!(
                         policy = key(metadata),
                         "namespace has too many NetworkPolicy rules and selectors; this policy allows no \
@@ -119,9 +120,9 @@ fn filter(
     filter
 }
 
-pub(crate) fn weight(spec: &NetworkPolicySpec, direction: Direction) -> usize {
+pub(crate) fn rule_cost(spec: &NetworkPolicySpec, direction: Direction) -> usize {
     let of_rule = |peers: &Option<Vec<NetworkPolicyPeer>>, ports: &Option<Vec<NetworkPolicyPort>>| {
-        // Each port is a rule to the kernel.
+        // Each port becomes a separate nftables rule.
         ports.as_ref().map_or(0, Vec::len).max(1)
             + peers.iter().flatten().filter(|peer| peer.ip_block.is_none()).count()
     };
@@ -131,7 +132,7 @@ pub(crate) fn weight(spec: &NetworkPolicySpec, direction: Direction) -> usize {
     }
 }
 
-fn ingress(spec: &NetworkPolicySpec, namespace: &str, selected: &[&Member<'_>], pods: &Pods<'_>) -> Vec<Rule> {
+fn ingress(spec: &NetworkPolicySpec, namespace: &str, selected: &[&AddressedPod<'_>], pods: &Pods<'_>) -> Vec<Rule> {
     let rules = spec.ingress.iter().flatten().map(|listed| Rule {
         peers: rule::peers(listed.from.as_deref().unwrap_or_default(), namespace, pods),
         ports: rule::ports(listed.ports.as_deref().unwrap_or_default(), selected),

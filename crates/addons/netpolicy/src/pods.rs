@@ -10,15 +10,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 /// A pod that has addresses of its own.
 #[derive(Debug)]
-pub struct Member<'a> {
+pub struct AddressedPod<'a> {
     pub pod: &'a Pod,
     pub ips: Vec<IpAddr>,
 }
 
-/// Every address belongs to one member. Both levels are ordered by name, so that equal clusters give equal plans.
+/// Pods by namespace. Each address belongs to one pod. Namespaces and pods are sorted, so that plans are deterministic.
 #[derive(Debug)]
 pub struct Pods<'a> {
-    by_namespace: BTreeMap<&'a str, Vec<Member<'a>>>,
+    by_namespace: BTreeMap<&'a str, Vec<AddressedPod<'a>>>,
     namespace_labels: BTreeMap<&'a str, Option<&'a Labels>>,
 }
 
@@ -27,33 +27,33 @@ impl<'a> Pods<'a> {
         let mut pods: Vec<&Pod> = pods.iter().map(AsRef::as_ref).collect();
         pods.sort_by_key(|pod| (&pod.metadata.namespace, &pod.metadata.name));
         let owners = owners(&pods);
-        let mut by_namespace: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
+        let mut by_namespace: BTreeMap<&str, Vec<AddressedPod<'_>>> = BTreeMap::new();
         for pod in pods {
             let ips: Vec<IpAddr> = addresses(pod).filter(|ip| std::ptr::eq(owners[ip], pod)).collect();
             if !ips.is_empty() {
-                by_namespace.entry(namespace(&pod.metadata)).or_default().push(Member { pod, ips });
+                by_namespace.entry(namespace(&pod.metadata)).or_default().push(AddressedPod { pod, ips });
             }
         }
         let labels = namespaces.iter().map(|ns| (name(&ns.metadata), ns.metadata.labels.as_ref()));
         Self { by_namespace, namespace_labels: labels.collect() }
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Member<'a>> {
+    pub fn all(&self) -> impl Iterator<Item = &AddressedPod<'a>> {
         self.by_namespace.values().flatten()
     }
 
-    pub fn in_namespace(&self, namespace: &str) -> &[Member<'a>] {
+    pub fn in_namespace(&self, namespace: &str) -> &[AddressedPod<'a>] {
         self.by_namespace.get(namespace).map_or(&[], Vec::as_slice)
     }
 
     /// A namespace that has not been seen yet matches nothing: without its labels, it would pass every `NotIn`.
-    pub fn in_namespaces(&self, wanted: &LabelSelector) -> Vec<&Member<'a>> {
+    pub fn in_namespaces(&self, wanted: &LabelSelector) -> Vec<&AddressedPod<'a>> {
         let matching = self.namespace_labels.iter().filter(|(_, labels)| selector::matches(wanted, **labels));
         matching.flat_map(|(namespace, _)| self.in_namespace(namespace)).collect()
     }
 }
 
-impl Member<'_> {
+impl AddressedPod<'_> {
     /// A missing selector matches every pod.
     pub fn matches(&self, wanted: Option<&LabelSelector>) -> bool {
         wanted.is_none_or(|wanted| selector::matches(wanted, self.pod.metadata.labels.as_ref()))
@@ -73,8 +73,8 @@ pub fn trim(pod: &mut Pod) {
     trim_metadata(&mut pod.metadata);
     pod.spec = pod.spec.take().map(|spec| {
         let named = ports(&spec).filter(|port| port.name.is_some()).cloned().collect::<Vec<_>>();
-        let holder = (!named.is_empty()).then(|| Container { ports: Some(named), ..Container::default() });
-        let containers = holder.into_iter().collect();
+        let container = (!named.is_empty()).then(|| Container { ports: Some(named), ..Container::default() });
+        let containers = container.into_iter().collect();
         PodSpec { containers, node_name: spec.node_name, host_network: spec.host_network, ..PodSpec::default() }
     });
     let conditions = missing_sandbox(pod).map(|condition| vec![condition.clone()]);
@@ -91,7 +91,7 @@ pub fn trim_metadata(metadata: &mut ObjectMeta) {
 }
 
 /// Returns the fields of a trimmed pod that a plan depends on.
-pub fn relevant(pod: &Pod) -> impl PartialEq {
+pub fn relevant_fields(pod: &Pod) -> impl PartialEq {
     let deleted = pod.metadata.deletion_timestamp.is_some();
     (&pod.metadata.labels, &pod.spec, deleted, missing_sandbox(pod).is_some(), addresses(pod).collect::<Vec<_>>())
 }
@@ -126,8 +126,8 @@ pub(crate) fn missing_sandbox(pod: &Pod) -> Option<&PodCondition> {
     conditions.find(|condition| condition.type_ == "PodReadyToStartContainers" && condition.status == "False")
 }
 
-/// An address may be reused while its last owner still shows it. It belongs to the pod that has a sandbox, then to the
-/// one that is not being deleted, then to the younger one.
+/// Assigns each address to one pod, because a reused address may still be in the status of its previous pod. It prefers
+/// a pod that has a sandbox, then one that is not being deleted, then the newer one.
 fn owners<'a>(pods: &[&'a Pod]) -> BTreeMap<IpAddr, &'a Pod> {
     let mut pods = pods.to_vec();
     pods.sort_by_key(|pod| {

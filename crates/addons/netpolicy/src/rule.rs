@@ -10,13 +10,13 @@ use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::pods::{Member, Pods};
+use super::pods::{AddressedPod, Pods};
 
 /// Allows a connection whose other end is in `peers` and whose destination is in `ports`. `None` matches anything, as
 /// an empty list does in the API. A list that resolved to nothing matches nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Ordered, and none overlaps another.
+    /// The allowed CIDRs, sorted and without overlaps.
     pub peers: Option<Vec<IpNet>>,
     pub ports: Option<Ports>,
 }
@@ -53,7 +53,7 @@ impl Protocol {
     }
 }
 
-/// `namespace` is the policy's.
+/// Resolves the peers of a rule to CIDRs. `namespace` is that of the policy.
 pub fn peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> Option<Vec<IpNet>> {
     let networks = |peer: &NetworkPolicyPeer| -> Vec<IpNet> {
         let candidates = match (&peer.ip_block, &peer.namespace_selector, &peer.pod_selector) {
@@ -71,8 +71,8 @@ pub fn peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> 
     (!listed.is_empty()).then(|| IpNet::aggregate(&Vec::from_iter(all)))
 }
 
-/// Names are looked up in `destinations`.
-pub fn ports(listed: &[NetworkPolicyPort], destinations: &[&Member<'_>]) -> Option<Ports> {
+/// Resolves the ports of a rule. Named ports are looked up in the `destinations` pods.
+pub fn ports(listed: &[NetworkPolicyPort], destinations: &[&AddressedPod<'_>]) -> Option<Ports> {
     let mut ports = Ports::default();
     for port in listed {
         let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
@@ -90,7 +90,7 @@ pub fn ports(listed: &[NetworkPolicyPort], destinations: &[&Member<'_>]) -> Opti
 }
 
 /// Whether any address of the pod is among the result of [`peers`].
-pub fn covers(peers: &[IpNet], member: &Member<'_>) -> bool {
+pub fn covers(peers: &[IpNet], member: &AddressedPod<'_>) -> bool {
     member.ips.iter().any(|ip| {
         let after = peers.partition_point(|network| network.network() <= *ip);
         peers[..after].last().is_some_and(|network| network.contains(ip))
@@ -102,10 +102,10 @@ fn range(first: i32, last: Option<i32>) -> Option<RangeInclusive<u16>> {
     (!range.is_empty()).then_some(range)
 }
 
-fn named(member: &Member<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Protocol, u16)> {
-    let called = member.ports().filter(|port| port.name.as_deref() == Some(name));
-    let speaking = called.filter(|port| Protocol::parse(port.protocol.as_deref()) == Some(protocol));
-    let numbers = speaking.filter_map(|port| u16::try_from(port.container_port).ok());
+fn named(member: &AddressedPod<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Protocol, u16)> {
+    let with_name = member.ports().filter(|port| port.name.as_deref() == Some(name));
+    let of_protocol = with_name.filter(|port| Protocol::parse(port.protocol.as_deref()) == Some(protocol));
+    let numbers = of_protocol.filter_map(|port| u16::try_from(port.container_port).ok());
     numbers.flat_map(|number| member.ips.iter().map(move |ip| (*ip, protocol, number))).collect()
 }
 
@@ -113,16 +113,17 @@ fn named(member: &Member<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Pr
 /// another peer or policy may allow them.
 pub(crate) fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
     let parse = |text: &String| text.parse::<IpNet>().ok().map(|network| network.trunc());
-    let holes = block.except.iter().flatten().map(parse).collect::<Option<Vec<_>>>()?;
-    Some(without(parse(&block.cidr)?, &holes))
+    let excluded = block.except.iter().flatten().map(parse).collect::<Option<Vec<_>>>()?;
+    Some(without(parse(&block.cidr)?, &excluded))
 }
 
-/// Subtracts `holes` from a network by halving it: 10.0.0.0/24 without 10.0.0.64/26 is 10.0.0.0/26 and 10.0.0.128/25.
-pub(crate) fn without(network: IpNet, holes: &[IpNet]) -> Vec<IpNet> {
-    if holes.iter().any(|hole| hole.contains(&network)) {
+/// Subtracts `excluded` from a network by halving it: 10.0.0.0/24 without 10.0.0.64/26 is 10.0.0.0/26 and
+/// 10.0.0.128/25.
+pub(crate) fn without(network: IpNet, excluded: &[IpNet]) -> Vec<IpNet> {
+    if excluded.iter().any(|exclusion| exclusion.contains(&network)) {
         return Vec::new();
     }
-    let inside: Vec<IpNet> = holes.iter().filter(|hole| network.contains(*hole)).copied().collect();
+    let inside: Vec<IpNet> = excluded.iter().filter(|exclusion| network.contains(*exclusion)).copied().collect();
     if inside.is_empty() {
         return vec![network];
     }

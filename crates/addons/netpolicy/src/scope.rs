@@ -10,18 +10,18 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyEgressRule, N
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::plan::{Direction, MAX_WEIGHT, restricts, weight};
+use crate::plan::{Direction, MAX_RULE_COST, restricts, rule_cost};
 use crate::pods;
 
 /// More scopes than this are merged into one.
 const MAX_SCOPES: usize = 56;
 /// A peer with pod labels that spans more namespaces than this is watched cluster-wide.
 const MAX_NAMESPACES: usize = 4;
-// These two bound the length of a URL.
+// The limits on a label selector's keys, and on the values of each key, which keep the watch URL short.
 const MAX_KEYS: usize = 4;
 const MAX_VALUES: usize = 16;
 
-/// The pods of one watch.
+/// Selects the pods of one watch, by namespace, node and labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
     namespace: Option<String>,
@@ -167,9 +167,9 @@ fn peers<'a>(policies: &'a [Arc<NetworkPolicy>], local: &[Arc<Pod>]) -> Option<V
         }
         for direction in [Direction::Egress, Direction::Ingress].into_iter().filter(|it| restricts(spec, *it)) {
             let total = weights.entry((namespace, direction)).or_insert(0);
-            *total += weight(spec, direction);
+            *total += rule_cost(spec, direction);
             let lists: Vec<_> = match direction {
-                _ if *total > MAX_WEIGHT => return None,
+                _ if *total > MAX_RULE_COST => return None,
                 Direction::Egress if spec.egress.iter().flatten().any(names_port_of_any_pod) => return None,
                 Direction::Egress => spec.egress.iter().flatten().flat_map(|rule| &rule.to).collect(),
                 Direction::Ingress => spec.ingress.iter().flatten().flat_map(|rule| &rule.from).collect(),

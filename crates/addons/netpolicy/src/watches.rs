@@ -1,10 +1,9 @@
 //! Decides which pod watches a node runs, and from which pods its rules are computed.
-//!
-//! - Peers only add to what is allowed, so a watch that has not synced opens nothing.
+//! - Peers only add to the allowed traffic, so a watch that has not synced cannot allow too much.
 //! - A watch stops only after all wanted ones have synced, so no known peer is lost in between.
-//! - A peer's address may already belong to a pod that no policy selects. While the API shows both with a sandbox on one
-//!   node, that node blocks the address, if it reports so. In all other cases the peer is denied until the possible
-//!   owners are listed.
+//! - A peer's address may have been reused by a pod that no policy selects. A node that reports isolation blocks such
+//!   an address itself, while the API shows both pods on it with a sandbox. In all other cases the peer is denied until
+//!   all pods that could have its address are listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +20,7 @@ use crate::scope::{self, Scope};
 /// One watch of all pods replaces more watches than this. Upstream's API server allows 100 streams per connection.
 pub const MAX_WATCHES: usize = 80;
 /// How long a watch of all pods is kept after it was last needed, because its list is expensive.
-pub const LINGER: Duration = Duration::from_secs(300);
+pub const WATCH_ALL_HOLD_TIME: Duration = Duration::from_secs(300);
 
 /// The pod CIDRs of each node, by name.
 pub type PodCidrs<'a> = BTreeMap<&'a str, Vec<IpNet>>;
@@ -109,17 +108,18 @@ impl Planner {
         let needs_all = wanted.contains(&Scope::ALL);
         let watches = overlapping(wanted);
         if needs_all || watches.len() > MAX_WATCHES {
-            self.watches_all_until = now + LINGER;
+            self.watches_all_until = now + WATCH_ALL_HOLD_TIME;
         }
         if now < self.watches_all_until { overlapping([Scope::ALL].into()) } else { watches }
     }
 }
 
-/// Names all claimants of an address that the API shows for several of the node's `own` pods with a sandbox.
+/// Blocks an address that the API shows for several of the node's `own` pods with a sandbox. Other nodes may watch only
+/// its previous pod, and would give that pod's access to the new one.
 ///
-/// No sandbox has such a name, so the one with the address is blocked. Other nodes may watch only the former owner, and
-/// would give its access to the new one.
-pub fn mark_contested(plan: &mut Plan, own: &[Arc<Pod>]) {
+/// The pod in the plan is renamed to a list of all their names. That matches no sandbox, so kube-podnet blocks the
+/// port.
+pub fn mark_reused_addresses(plan: &mut Plan, own: &[Arc<Pod>]) {
     for subject in plan.values_mut().flat_map(|filter| &mut filter.pods) {
         let claimants = own.iter().filter(|pod| {
             pods::missing_sandbox(pod).is_none() && pods::addresses(pod).any(|ip| subject.ips.contains(&ip))

@@ -11,7 +11,7 @@ use controllers::balancer::Range;
 use futures::TryStreamExt;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use netlink_packet_route::link::LinkAttribute;
-use rtnetlink::{AddressMessageBuilder, Handle, new_connection};
+use rtnetlink::{AddressMessageBuilder, Handle};
 
 use crate::arp;
 
@@ -52,16 +52,15 @@ fn service_address(link: u32, ip: IpAddr) -> AddressMessage {
     message
 }
 
-/// Checks the flag, because the kernel reports both lifetimes of a permanent IPv4 address as infinite.
+/// Checks the `Deprecated` flag instead of the preferred lifetime, because the kernel reports both lifetimes of a
+/// permanent IPv4 address as infinite.
 fn is_preferred(message: &AddressMessage) -> bool {
     !message.header.flags.contains(AddressHeaderFlags::Deprecated)
 }
 
 impl Addresses {
     pub fn connect() -> anyhow::Result<Self> {
-        let (connection, handle, _) = new_connection().context("failed to open a netlink socket")?;
-        tokio::spawn(connection);
-        Ok(Self(handle))
+        crate::routes::connect_handle().map(Self)
     }
 
     /// Makes the node's addresses from the pool exactly `wanted`. They are added to the interface that has the node's
@@ -75,12 +74,12 @@ impl Addresses {
             outcome = outcome.and(self.remove(message, *ip).await);
         }
         for ip in wanted.iter().filter(|ip| !own.contains(ip)) {
-            let home = own.iter().filter(|own| own.is_ipv4() == ip.is_ipv4()).find_map(|own| present.get(own));
-            let held = match present.get(ip) {
+            let node_address = own.iter().filter(|own| own.is_ipv4() == ip.is_ipv4()).find_map(|own| present.get(own));
+            let result = match present.get(ip) {
                 Some(message) => self.repair(message, *ip).await,
-                None => self.take(home, *ip).await,
+                None => self.assign(node_address, *ip).await,
             };
-            outcome = outcome.and(held);
+            outcome = outcome.and(result);
         }
         outcome
     }
@@ -98,14 +97,14 @@ impl Addresses {
         self.announce(message.header.index, ip).await
     }
 
-    /// An earlier release added addresses without the settings of [`service_address`].
+    /// Updates an address that an earlier release added without the settings of [`service_address`].
     async fn repair(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
         if message.header.flags.contains(AddressHeaderFlags::DadFailed) {
             // Replacing it would leave that flag.
             self.remove(message, ip).await?;
-            self.take(Some(message), ip).await?;
+            self.assign(Some(message), ip).await?;
         } else if is_preferred(message) {
-            self.hold(message.header.index, ip).await?;
+            self.add_address(message.header.index, ip).await?;
         }
         Ok(())
     }
@@ -125,19 +124,19 @@ impl Addresses {
         Ok(list(&self.0).await?.into_iter().filter_map(|message| Some((address(&message)?, message))).collect())
     }
 
-    async fn take(&self, home: Option<&AddressMessage>, ip: IpAddr) -> anyhow::Result<()> {
-        let link = home
+    async fn assign(&self, node_address: Option<&AddressMessage>, ip: IpAddr) -> anyhow::Result<()> {
+        let link = node_address
             .with_context(|| {
                 format!("cannot assign load balancer IP {ip}: this node has no address in that IP family")
             })?
             .header
             .index;
-        self.hold(link, ip).await?;
+        self.add_address(link, ip).await?;
         tracing::info!(address = %ip, "assigning load balancer IP to this node");
         self.announce(link, ip).await
     }
 
-    async fn hold(&self, link: u32, ip: IpAddr) -> anyhow::Result<()> {
+    async fn add_address(&self, link: u32, ip: IpAddr) -> anyhow::Result<()> {
         let request = self.0.address().replace(service_address(link, ip));
         request.execute().await.with_context(|| format!("failed to add load balancer IP {ip}"))
     }
@@ -166,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_of_use_at_once_and_for_ever_but_no_source() {
+    fn a_service_address_is_permanent_deprecated_and_skips_dad() {
         assert!(is_preferred(&AddressMessage::default()));
         let message = service_address(2, "fd00::1".parse().expect("an address"));
         assert!(message.header.flags.contains(AddressHeaderFlags::NoDad));

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advertisement_overrides_what_all_nodes_know() {
+    fn a_neighbor_advertisement_is_multicast_with_the_override_flag() {
         let ip = Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, 0x200);
         let frame = advertisement([2, 0, 0, 0, 0, 7], ip);
         assert_eq!(frame[..6], ALL_NODES_HARDWARE);

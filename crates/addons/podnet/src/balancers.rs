@@ -20,7 +20,7 @@ use crate::plan::host_ips;
 
 /// The interval of resyncs, because another program may remove an address without this daemon being notified.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub struct Balancers {
     node_name: String,
@@ -68,7 +68,7 @@ impl Balancers {
                 Err(error) => {
                     let error = format!("{error:#}");
                     tracing::error!(error, "failed to sync load balancer IPs on this node; will retry");
-                    RETRY
+                    RETRY_DELAY
                 }
             };
             tokio::select! {
@@ -87,8 +87,8 @@ impl Balancers {
 
     fn wanted(&self, nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
         let (services, slices) = (self.services.list(), self.slices.list());
-        let shown = services.iter().flat_map(|service| ingress(service).into_iter().map(move |ip| (service, ip)));
-        let pooled = shown.filter(|(_, ip)| self.pool.iter().any(|range| range.contains(ip)));
+        let assigned = services.iter().flat_map(|service| ingress(service).into_iter().map(move |ip| (service, ip)));
+        let pooled = assigned.filter(|(_, ip)| self.pool.iter().any(|range| range.contains(ip)));
         pooled
             .filter(|(s, ip)| announcing_node(s, ip, nodes, &slices) == Some(&self.node_name))
             .map(|(_, ip)| ip)

@@ -19,9 +19,9 @@ use crate::routes::Netlink;
 const LOOPBACK: u32 = 1;
 
 /// Removes the gateway addresses of earlier pod CIDRs. A node that registers again may get a different CIDR.
-pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
+pub async fn remove_stale_gateways(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
     let Some(link) = netlink.link(bridge).await? else { return Ok(()) };
-    let all = addresses::list(netlink.handle()).await?.into_iter();
+    let all = addresses::list(&netlink.handle).await?.into_iter();
     for message in all.filter(|it| it.header.index == link.header.index && it.header.scope == AddressScope::Universe) {
         let Some(own) = address(&message).and_then(|ip| IpNet::new(ip, message.header.prefix_len).ok()) else {
             continue;
@@ -31,7 +31,7 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
             own.subnets(own.max_prefix_len()).into_iter().flatten().nth(1).is_some_and(|it| it.addr() == own.addr());
         let range = own.trunc();
         if is_gateway && !pod_cidrs.contains(&range) {
-            let deleted = netlink.handle().address().del(message).execute().await;
+            let deleted = netlink.handle.address().del(message).execute().await;
             deleted.with_context(|| format!("failed to remove address {own} from bridge {bridge}"))?;
             tracing::info!(%range, "removed stale pod CIDR from the bridge");
         }
@@ -44,7 +44,7 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
 /// A new bridge borrows the address of a port. If the first CNI ADD fails, it is left with zeros, and version 1.1 of
 /// the bridge plugin then fails every later ADD.
 pub async fn pin_mac(handle: &Handle, index: u32) -> Result<(), rtnetlink::Error> {
-    /// Locally administered. It is never seen outside the node.
+    /// A locally administered MAC address, which is never seen outside the node.
     const FALLBACK: [u8; 6] = [0x02, 0x63, 0x6f, 0x78, 0x00, 0x01];
     let link = handle.link().dump().match_ifindex(index).execute().try_next().await?;
     let current = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
@@ -55,7 +55,7 @@ pub async fn pin_mac(handle: &Handle, index: u32) -> Result<(), rtnetlink::Error
     handle.link().set(LinkUnspec::new_with_ifindex(index).address(mac).build()).execute().await
 }
 
-/// The MTU of the links that have the node's addresses; none if no link has one, as behind NAT.
+/// Returns the smallest MTU of the links that have the node's addresses, or `None` if no link has one, as behind NAT.
 pub async fn uplink_mtu(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<Option<u32>> {
     netlink.least_mtu(uplinks(netlink, own).await?).await.context("failed to read the node's network interface")
 }
@@ -67,7 +67,7 @@ pub async fn uplink_names(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::
 }
 
 async fn uplinks(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<BTreeSet<u32>> {
-    let all = addresses::list(netlink.handle()).await?;
+    let all = addresses::list(&netlink.handle).await?;
     let ours = all.iter().filter(|message| address(message).is_some_and(|ip| own.contains(&ip)));
     Ok(ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK).collect())
 }

@@ -1,7 +1,7 @@
 //! Keeps the plugins that users and service meshes add to our CNI configuration.
-//!
-//! The first plugin of each of our types, and every field outside `plugins`, belong to kube-podnet and are repaired.
-//! Only a list that an earlier release wrote keeps its `cniVersion`, if it has chained plugins: they may accept no other.
+//! kube-podnet owns and repairs the first `bridge` plugin, the first `portmap` plugin and all fields outside `plugins`.
+//! The exception is the `cniVersion` of an earlier release. It is kept if there are chained plugins, because they may
+//! not support another version.
 
 use std::path::Path;
 use std::time::Duration;

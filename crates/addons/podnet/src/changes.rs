@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::Context as _;
 use futures::StreamExt;
 use netlink_packet_route::RouteNetlinkMessage::{self, DelNeighbour, NewNeighbour};
 use rtnetlink::MulticastGroup::{Ipv4Route, Ipv4Rule, Ipv6Route, Ipv6Rule, Link, Neigh};
@@ -14,7 +15,7 @@ use rtnetlink::new_multicast_connection;
 use rtnetlink::packet_core::NetlinkPayload;
 use tokio::sync::watch;
 
-use crate::routes::{Error, Hop, Routes};
+use crate::routes::{Hop, Routes};
 
 pub struct Changes {
     seen: Arc<AtomicBool>,
@@ -25,15 +26,16 @@ pub struct Changes {
 impl Changes {
     /// Subscribes on a separate socket, so that a flood of notifications cannot displace a response. An address change
     /// is seen through its local route.
-    pub fn watch() -> Result<Self, Error> {
+    pub fn watch() -> anyhow::Result<Self> {
         let groups = [Ipv4Route, Ipv6Route, Ipv4Rule, Ipv6Rule, Link, Neigh];
-        let (connection, _, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
+        let (connection, _, mut messages) =
+            new_multicast_connection(&groups).context("failed to open a netlink socket")?;
         let changes = Self { seen: Arc::default(), tunnels: watch::Sender::new(BTreeSet::new()) };
         let (seen, tunnels) = (changes.seen.clone(), changes.tunnels.subscribe());
         tokio::spawn(connection);
         tokio::spawn(async move {
             while let Some(Ok((message, _))) = messages.next().await {
-                seen.fetch_or(matters(&message.payload, &tunnels.borrow()), Ordering::Relaxed);
+                seen.fetch_or(needs_sync(&message.payload, &tunnels.borrow()), Ordering::Relaxed);
             }
         });
         Ok(changes)
@@ -52,7 +54,7 @@ impl Changes {
 
 /// Returns whether a notification needs a sync. Neighbors on other links change all the time and are ignored. An
 /// overrun counts, because notifications were lost.
-fn matters(notification: &NetlinkPayload<RouteNetlinkMessage>, tunnels: &BTreeSet<u32>) -> bool {
+fn needs_sync(notification: &NetlinkPayload<RouteNetlinkMessage>, tunnels: &BTreeSet<u32>) -> bool {
     match notification {
         NetlinkPayload::InnerMessage(NewNeighbour(entry) | DelNeighbour(entry)) => {
             tunnels.contains(&entry.header.ifindex)

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use tokio::sync::Notify;
 
 use crate::addresses::Addresses;
 use crate::cni;
@@ -35,7 +34,7 @@ pub async fn run(flags: &Flags) -> anyhow::Result<()> {
     }
     marks::remove().await?;
     Table::default().sync(None).await?;
-    let netlink = Netlink::connect(Arc::new(Notify::new()))?;
+    let netlink = Netlink::connect(Arc::default())?;
     netlink.sync(&Routes::new()).await?;
     for link in vxlan::DEVICES.into_iter().chain([flags.bridge_name.as_str()]) {
         netlink.delete_link(link).await?;
@@ -45,7 +44,7 @@ pub async fn run(flags: &Flags) -> anyhow::Result<()> {
 
 /// `--cleanup --wireguard-only`: for a rollback to a release that cannot undo the `wireguard` mode itself.
 pub async fn remove_wireguard() -> anyhow::Result<()> {
-    wireguard::remove(&Netlink::connect(Arc::new(Notify::new()))?).await
+    wireguard::remove(&Netlink::connect(Arc::default())?).await
 }
 
 /// `--cleanup --load-balancer-only`: removes the pool's addresses from this node, and nothing else.

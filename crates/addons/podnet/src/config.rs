@@ -8,7 +8,6 @@ use controllers::balancer::Range;
 use daemon::flags::BooleanArg as _;
 use ipnet::IpNet;
 
-/// Longest name of a network interface.
 const MAX_INTERFACE_NAME: usize = 15;
 
 /// Sets up pod networking on this node: CNI configuration, routes, masquerading and NetworkPolicy enforcement

@@ -6,7 +6,7 @@ use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::warning::Warning;
+use crate::warning::NodeWarning;
 use crate::wireguard::Tunnel;
 use crate::wireguard::peers::{self, KEY_ANNOTATION};
 
@@ -14,18 +14,18 @@ use crate::wireguard::peers::{self, KEY_ANNOTATION};
 const MAX_NAMED_NODES: usize = 10;
 
 pub struct Encryption {
-    blocked: Warning,
-    is_sealed: watch::Sender<bool>,
+    blocked: NodeWarning,
+    is_plaintext_blocked: watch::Sender<bool>,
 }
 
 impl Encryption {
-    pub fn new(blocked: Warning) -> Self {
-        Self { blocked, is_sealed: watch::Sender::new(false) }
+    pub fn new(blocked: NodeWarning) -> Self {
+        Self { blocked, is_plaintext_blocked: watch::Sender::new(false) }
     }
 
     /// Reports the outcome of a sync.
     pub fn update(&mut self, tunnel: &Tunnel, error: Option<&anyhow::Error>) {
-        self.is_sealed.send_replace(tunnel.is_sealed);
+        self.is_plaintext_blocked.send_replace(tunnel.is_plaintext_blocked);
         let problem = error.map(|error| format!("pod traffic to other nodes may be blocked: {error:#}"));
         self.blocked.set(problem.or_else(|| describe(&tunnel.blocked)));
     }
@@ -43,12 +43,12 @@ fn describe(nodes: &[String]) -> Option<String> {
 }
 
 /// Completes when pods can no longer send unencrypted traffic to other nodes, or at once without `encryption`.
-pub fn sealed(encryption: Option<&Encryption>) -> impl Future<Output = ()> + use<> {
-    let receiver = encryption.map(|encryption| encryption.is_sealed.subscribe());
+pub fn plaintext_blocked(encryption: Option<&Encryption>) -> impl Future<Output = ()> + use<> {
+    let receiver = encryption.map(|encryption| encryption.is_plaintext_blocked.subscribe());
     async move {
         // The sender is dropped only when the daemon stops.
         if let Some(mut receiver) = receiver
-            && receiver.wait_for(|is_sealed| *is_sealed).await.is_err()
+            && receiver.wait_for(|is_plaintext_blocked| *is_plaintext_blocked).await.is_err()
         {
             std::future::pending::<()>().await;
         }

@@ -24,22 +24,23 @@ pub fn path(state_dir: &Path) -> PathBuf {
 
 pub struct Gate {
     state_dir: PathBuf,
-    /// The directory rather than the file, so that the link does not resolve for a process that reuses our PID.
-    held: Option<File>,
+    /// The descriptor that the symlink goes through. It is the directory and not the file, so that the link does not
+    /// resolve if another process reuses our PID.
+    open_dir: Option<File>,
 }
 
 impl Gate {
     pub fn closed(state_dir: &Path) -> Self {
-        Self { state_dir: state_dir.to_owned(), held: None }
+        Self { state_dir: state_dir.to_owned(), open_dir: None }
     }
 
     pub fn set_open(&mut self, is_open: bool) -> anyhow::Result<()> {
         let link = path(&self.state_dir);
         if !is_open {
-            self.held = None;
-        } else if self.held.is_none() || !link.exists() {
+            self.open_dir = None;
+        } else if self.open_dir.is_none() || !link.exists() {
             let failed = || format!("cannot create {}, so new pods cannot start", link.display());
-            self.held = Some(self.open(&link).with_context(failed)?);
+            self.open_dir = Some(self.open(&link).with_context(failed)?);
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 
 #[derive(Debug, Clone)]
 pub struct Metrics {
@@ -14,17 +14,12 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            sync_duration: Histogram::new(exponential_buckets(0.001, 2.0, 15)),
-            sync_errors: Counter::default(),
-            routes: Gauge::default(),
-        };
         let registry = registry.sub_registry_with_prefix("kubepodnet");
-        let help = "Pod network sync duration in seconds";
-        registry.register("sync_duration_seconds", help, metrics.sync_duration.clone());
-        registry.register("sync_errors", "Number of failed pod network syncs", metrics.sync_errors.clone());
-        registry.register("routes", "Number of desired routes to other nodes' pod CIDRs", metrics.routes.clone());
-        metrics
+        Self {
+            sync_duration: sync_duration(registry, "Pod network sync duration in seconds"),
+            sync_errors: add(registry, "sync_errors", "Number of failed pod network syncs"),
+            routes: add(registry, "routes", "Number of desired routes to other nodes' pod CIDRs"),
+        }
     }
 }
 
@@ -40,28 +35,27 @@ pub struct PolicyMetrics {
 
 impl PolicyMetrics {
     pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            sync_duration: Histogram::new(exponential_buckets(0.001, 2.0, 15)),
-            sync_errors: Counter::default(),
-            writes: Counter::default(),
-            repairs: Counter::default(),
-            ingress_isolated: Gauge::default(),
-            egress_isolated: Gauge::default(),
-        };
         let registry = registry.sub_registry_with_prefix("kubepodnet_policy");
-        let help = "NetworkPolicy sync duration in seconds";
-        registry.register("sync_duration_seconds", help, metrics.sync_duration.clone());
-        registry.register("sync_errors", "Number of failed NetworkPolicy syncs", metrics.sync_errors.clone());
-        registry.register("writes", "Number of updates to the NetworkPolicy nftables table", metrics.writes.clone());
-        registry.register(
-            "repairs",
-            "Number of external changes detected in NetworkPolicy rules",
-            metrics.repairs.clone(),
-        );
-        let help = "Number of pods on this node isolated for ingress by a NetworkPolicy";
-        registry.register("ingress_isolated_pods", help, metrics.ingress_isolated.clone());
-        let help = "Number of pods on this node isolated for egress by a NetworkPolicy";
-        registry.register("egress_isolated_pods", help, metrics.egress_isolated.clone());
-        metrics
+        let isolated = |direction| format!("Number of pods on this node isolated for {direction} by a NetworkPolicy");
+        Self {
+            sync_duration: sync_duration(registry, "NetworkPolicy sync duration in seconds"),
+            sync_errors: add(registry, "sync_errors", "Number of failed NetworkPolicy syncs"),
+            writes: add(registry, "writes", "Number of updates to the NetworkPolicy nftables table"),
+            repairs: add(registry, "repairs", "Number of external changes detected in NetworkPolicy rules"),
+            ingress_isolated: add(registry, "ingress_isolated_pods", &isolated("ingress")),
+            egress_isolated: add(registry, "egress_isolated_pods", &isolated("egress")),
+        }
     }
+}
+
+fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
+fn sync_duration(registry: &mut Registry, help: &str) -> Histogram {
+    let histogram = Histogram::new(exponential_buckets(0.001, 2.0, 15));
+    registry.register("sync_duration_seconds", help, histogram.clone());
+    histogram
 }

@@ -28,7 +28,7 @@ impl Plan {
     }
 }
 
-/// None when this node does not exist or has no pod network yet.
+/// Returns `None` if this node does not exist or has no pod CIDR yet.
 pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> Option<Plan> {
     let mut own = None;
     let mut own_ips = BTreeSet::new();

@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::cni::{self, FILE_NAME, NETWORK_NAME, OVERRIDE_NAME};
 use crate::dir_watch::DirWatch;
-use crate::warning::Warning;
+use crate::warning::NodeWarning;
 
-/// Never returns.
-pub async fn run(dir: PathBuf, mut warning: Warning) {
+/// Checks the CNI configuration directory whenever it changes. Never returns.
+pub async fn run(dir: PathBuf, mut warning: NodeWarning) {
     let mut files = DirWatch::new(&dir);
     loop {
         let failed =

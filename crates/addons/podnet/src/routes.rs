@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use anyhow::Context as _;
 use futures::{StreamExt, TryStreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
@@ -18,40 +19,13 @@ use tokio::sync::Notify;
 pub const PROTOCOL: RouteProtocol = RouteProtocol::OpenR;
 const UNREACHABLE: (RouteProtocol, RouteType) = (RouteProtocol::Kernel, RouteType::Unreachable);
 
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("failed to open a netlink socket")]
-    Connect(#[source] std::io::Error),
-    #[error("cannot list routes")]
-    List(#[source] rtnetlink::Error),
-    #[error("cannot add the route to {destination} via {gateway}")]
-    Add {
-        destination: IpNet,
-        gateway: IpAddr,
-        #[source]
-        source: rtnetlink::Error,
-    },
-    #[error("cannot delete the route to {destination}")]
-    Delete {
-        destination: IpNet,
-        #[source]
-        source: rtnetlink::Error,
-    },
-    #[error("cannot look up network interface {name}")]
-    FindLink {
-        name: String,
-        #[source]
-        source: rtnetlink::Error,
-    },
-    #[error("cannot delete network interface {name}")]
-    DeleteLink {
-        name: String,
-        #[source]
-        source: rtnetlink::Error,
-    },
+/// Opens a netlink connection that receives no notifications.
+pub(crate) fn connect_handle() -> anyhow::Result<Handle> {
+    let (connection, handle, _) = rtnetlink::new_connection().context("failed to open a netlink socket")?;
+    tokio::spawn(connection);
+    Ok(handle)
 }
 
-/// Routes by destination.
 pub type Routes = BTreeMap<IpNet, Hop>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,15 +47,16 @@ impl Hop {
 
 /// A netlink connection that also reports when one of our routes disappears, as when its link goes down.
 pub struct Netlink {
-    handle: Handle,
+    pub(crate) handle: Handle,
 }
 
 impl Netlink {
     /// `lost` is notified when a route of ours may be missing.
-    pub fn connect(lost: std::sync::Arc<Notify>) -> Result<Self, Error> {
+    pub fn connect(lost: std::sync::Arc<Notify>) -> anyhow::Result<Self> {
         let groups =
             [MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route, MulticastGroup::Ipv4Rule, MulticastGroup::Ipv6Rule];
-        let (connection, handle, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
+        let (connection, handle, mut messages) =
+            new_multicast_connection(&groups).context("failed to open a netlink socket")?;
         tokio::spawn(connection);
         tokio::spawn(async move {
             while let Some(Ok((message, _))) = messages.next().await {
@@ -95,17 +70,13 @@ impl Netlink {
         Ok(Self { handle })
     }
 
-    pub(crate) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-
     /// Our routes in the kernel.
-    pub async fn list(&self) -> Result<Routes, Error> {
+    pub async fn list(&self) -> anyhow::Result<Routes> {
         let mut routes = Routes::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let mut found = self.handle.route().dump().match_family(family).execute();
-            while let Some(message) = found.try_next().await.map_err(Error::List)? {
-                routes.extend(ours(&message));
+            while let Some(message) = found.try_next().await.context("cannot list routes")? {
+                routes.extend(parse_own_route(&message));
             }
         }
         Ok(routes)
@@ -113,7 +84,7 @@ impl Netlink {
 
     /// Makes our routes exactly `wanted`. A route that cannot be added, for example to an unreachable node, does not
     /// block the others. The first failure is returned.
-    pub async fn sync(&self, wanted: &Routes) -> Result<(), Error> {
+    pub async fn sync(&self, wanted: &Routes) -> anyhow::Result<()> {
         let present = self.list().await?;
         let mut result = Ok(());
         for (destination, hop) in present.iter().filter(|(destination, _)| !wanted.contains_key(destination)) {
@@ -125,7 +96,7 @@ impl Netlink {
         result
     }
 
-    async fn add(&self, destination: IpNet, hop: Hop) -> Result<(), Error> {
+    async fn add(&self, destination: IpNet, hop: Hop) -> anyhow::Result<()> {
         let gateway = hop.gateway(destination);
         let replace = |route| self.handle.route().replace(route).execute();
         let mut added = replace(message(destination, hop)).await;
@@ -136,23 +107,23 @@ impl Netlink {
         {
             added = replace(message(destination, hop)).await;
         }
-        added.map_err(|source| Error::Add { destination, gateway, source })?;
+        added.with_context(|| format!("cannot add the route to {destination} via {gateway}"))?;
         tracing::info!(%destination, %gateway, "added route to a node's pod CIDR");
         Ok(())
     }
 
-    async fn delete(&self, destination: IpNet, hop: Hop) -> Result<(), Error> {
+    async fn delete(&self, destination: IpNet, hop: Hop) -> anyhow::Result<()> {
         let gateway = hop.gateway(destination);
         let request = self.handle.route().del(message(destination, hop));
-        request.execute().await.map_err(|source| Error::Delete { destination, source })?;
+        request.execute().await.with_context(|| format!("cannot delete the route to {destination}"))?;
         tracing::info!(%destination, %gateway, "deleted route to a node's pod CIDR");
         Ok(())
     }
 
-    pub async fn link(&self, name: &str) -> Result<Option<LinkMessage>, Error> {
+    pub async fn link(&self, name: &str) -> anyhow::Result<Option<LinkMessage>> {
         match self.handle.link().dump().match_name(name).execute().try_next().await {
             Err(rtnetlink::Error::NetlinkError(error)) if error.code == -nix::libc::ENODEV => Ok(None),
-            found => found.map_err(|source| Error::FindLink { name: name.to_owned(), source }),
+            found => found.with_context(|| format!("cannot look up network interface {name}")),
         }
     }
 
@@ -167,15 +138,17 @@ impl Netlink {
     }
 
     /// Deletes a link, if there is one of that name.
-    pub async fn delete_link(&self, name: &str) -> Result<(), Error> {
+    pub async fn delete_link(&self, name: &str) -> anyhow::Result<()> {
         let Some(link) = self.link(name).await? else { return Ok(()) };
         let deleted = self.handle.link().del_ifindex(link.header.index).execute().await;
-        deleted.map_err(|source| Error::DeleteLink { name: name.to_owned(), source })
+        deleted.with_context(|| format!("cannot delete network interface {name}"))
     }
 }
 
-/// The kernel sends no message for IPv4 routes that go with their link or its address, only for the link's own route
-/// when it returns. The unreachable routes and the rules of the `wireguard` mode have the protocol `kernel`.
+/// The kernel sends no notification when it removes IPv4 routes together with their link or its address. So this also
+/// reacts to the link's own route, which is added when the link comes back.
+///
+/// The unreachable routes and the rules of the `wireguard` mode have the protocol `kernel`.
 fn may_mean_lost_route(message: &RouteNetlinkMessage) -> bool {
     match message {
         RouteNetlinkMessage::DelRoute(route) => {
@@ -203,7 +176,7 @@ fn message(destination: IpNet, hop: Hop) -> RouteMessage {
     }
 }
 
-fn ours(message: &RouteMessage) -> Option<(IpNet, Hop)> {
+fn parse_own_route(message: &RouteMessage) -> Option<(IpNet, Hop)> {
     if message.header.protocol != PROTOCOL {
         return None;
     }

@@ -12,13 +12,14 @@ pub const FORWARD_CHAIN: &str = "COX-PODNET-FWD";
 const MASQUERADE_RULES: usize = 4;
 const FORWARD_RULES: usize = 2;
 
-/// (table, our chain, the kernel's chain that leads to it, comment)
+/// The jumps to our chains, as table, our chain, built-in chain and comment.
 pub(crate) const JUMPS: [(&str, &str, &str, &str); 2] = [
     ("filter", FORWARD_CHAIN, "FORWARD", "kube-podnet: forward pod traffic"),
     ("nat", MASQUERADE_CHAIN, "POSTROUTING", "kube-podnet: masquerade pod traffic that leaves the cluster"),
 ];
 
-/// Restore input for one IP family. `save` is what the kernel holds: jumps that exist are not added again.
+/// Returns the `iptables-restore` input for one IP family. Jumps that are already in `save`, the output of
+/// `iptables-save`, are not added again.
 pub fn render(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool, save: &str) -> String {
     let mut text = String::new();
     for (table, chain, from, comment) in JUMPS {
@@ -49,7 +50,7 @@ fn masquerade(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> Strin
 }
 
 /// Returns whether all rules of [`render`] exist. Flushing a table leaves its chains, but empty.
-pub fn are_live(save: &str) -> bool {
+pub fn are_present(save: &str) -> bool {
     JUMPS.iter().all(|(table, chain, from, _)| {
         let wanted = if *table == "nat" { MASQUERADE_RULES } else { FORWARD_RULES };
         let own = table_lines(save, table).filter(|line| line.starts_with(&format!("-A {chain} "))).count();
@@ -101,11 +102,11 @@ mod tests {
     #[test]
     fn a_missing_rule_is_detected() {
         let fresh = render(net("10.244.1.0/24"), net("10.244.0.0/16"), true, "");
-        assert!(are_live(&fresh));
-        assert!(!are_live(""));
+        assert!(are_present(&fresh));
+        assert!(!are_present(""));
         for line in fresh.lines().filter(|line| line.starts_with("-A")) {
             let without: Vec<&str> = fresh.lines().filter(|other| *other != line).collect();
-            assert!(!are_live(&without.join("\n")), "without {line}");
+            assert!(!are_present(&without.join("\n")), "without {line}");
         }
     }
 

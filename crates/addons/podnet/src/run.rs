@@ -1,12 +1,15 @@
 //! Watches the Nodes and keeps the pod network in sync with them.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::informer::{Informer, Key};
 use client::recorder::Recorder;
+use daemon::health::Health;
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
@@ -25,33 +28,26 @@ use crate::policy::marks;
 use crate::policy::run::{Enforcer, restrict_tunnels_only};
 use crate::ports::Ports;
 use crate::sync::Network;
-use crate::warning::Warning;
+use crate::warning::NodeWarning;
 use crate::wireguard::peers::{self, Remotes};
 use crate::{cni, precedence, status, wireguard};
 
 /// The interval of checks for flushed rules and changed sysctls, for which the kernel sends no notification.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MOST: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A delay that combines the changes of many Nodes into one sync.
-const COALESCE: Duration = Duration::from_millis(100);
+const COALESCE_DELAY: Duration = Duration::from_millis(100);
 
-/// Runs until the token is cancelled; the network stays.
+/// Runs until the token is cancelled. The pod network stays configured afterwards.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
     block_unencrypted(&config).await?;
     let client = client::connect(&config.kubeconfig, "kube-podnet")?;
-    let health = daemon::health::Health::new();
+    let health = Health::new();
     let metrics = health.metrics().register(Metrics::register);
-    let synced = Arc::new(AtomicBool::new(false));
-    let ready = synced.clone();
-    health.ready("network", move || {
-        if ready.load(Ordering::Relaxed) { Ok(()) } else { Err("the pod network is not set up".into()) }
-    });
+    let synced = readiness_flag(&health, "network", "the pod network is not set up");
     let mut policies = Enforcer::build(&config, &client, &health, &token).await;
-    if let Some(address) = config.metrics_address {
-        let listener = daemon::health::bind(address).await?;
-        tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));
-    }
+    serve_metrics(config.metrics_address, health, &token).await?;
     let wake = Arc::new(Notify::new());
     let mut network = Network::new(config.clone(), wake.clone()).await?;
     let api = Api::<Node>::all(client.clone());
@@ -66,8 +62,8 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     } else if let Some(policies) = &mut policies {
         policies.restrict_tunnels(nodes.clone(), chains);
         if !is_encrypted {
-            policies.always_mark();
-            network.require_tunnel_mark();
+            policies.always_marks = true;
+            network.requires_tunnel_mark = true;
         }
         if let Err(error) = policies.mark_existing().await {
             tracing::warn!(error = format!("{error:#}"), "failed to mark VXLAN packets; will retry");
@@ -90,11 +86,12 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let as_node = config.node_kubeconfig.as_ref().map(|path| client::connect(path, "kube-podnet")).transpose()?;
     let as_node = as_node.unwrap_or(client);
     let recorder = Recorder::new(as_node.clone(), "kube-podnet", Some(&config.node_name));
-    let warning = |reason| Warning::new(&recorder, &config.node_name, reason);
+    let warning = |reason| NodeWarning::new(&recorder, &config.node_name, reason);
     // Separate tasks, so that a long sync does not delay a new pod's filters. Dropping the set stops them.
     let mut guards = tokio::task::JoinSet::new();
     let encryption = is_encrypted.then(|| Encryption::new(warning("PodTrafficBlocked")));
-    let (sealed, gate) = (encryption::sealed(encryption.as_ref()), Gate::closed(&config.cni_state_dir));
+    let (plaintext_blocked, gate) =
+        (encryption::plaintext_blocked(encryption.as_ref()), Gate::closed(&config.cni_state_dir));
     if is_encrypted || policies.is_some() {
         network.require_gate();
     }
@@ -107,19 +104,19 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
             }
         };
         let ports = Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed"), on_safe);
-        guards.spawn(sealed.then(|()| ports));
+        guards.spawn(plaintext_blocked.then(|()| ports));
         guards.spawn(precedence::run(config.cni_conf_dir.clone(), warning("CNIConfigConflict")));
     } else {
-        if let Err(error) = remove_guards(&config).await {
+        if let Err(error) = remove_isolation(&config).await {
             tracing::warn!(error = format!("{error:#}"), "failed to clean up after NetworkPolicy enforcement");
         }
         if is_encrypted {
-            guards.spawn(sealed.then(|()| gate.keep_open()));
+            guards.spawn(plaintext_blocked.then(|()| gate.keep_open()));
         }
     }
     let (api, foreign_routes) = (Api::all(as_node), warning("PodCIDRNotRouted"));
     let Config { node_name, cluster_cidrs, .. } = config;
-    let network = Loop {
+    let network = SyncLoop {
         node_name,
         cluster_cidrs,
         foreign_routes,
@@ -135,8 +132,8 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     daemon::notify::ready();
     tokio::select! {
         () = token.cancelled() => {}
-        Some(()) = balance(balancers) => {}
-        Some(()) = enforce(policies) => {}
+        Some(()) = OptionFuture::from(balancers.map(|balancers| balancers.run(|_| {}))) => {}
+        Some(()) = OptionFuture::from(policies.map(Enforcer::run)) => {}
         Some(stopped) = guards.join_next() => stopped?,
         () = network.run(enforced) => {}
     }
@@ -154,16 +151,9 @@ pub async fn run_load_balancer_only(config: Config, token: CancellationToken) ->
     let pool = config.load_balancer_addresses;
     anyhow::ensure!(!pool.is_empty(), "--load-balancer-only requires --load-balancer-addresses");
     let client = client::connect(&config.kubeconfig, "kube-podnet")?;
-    let health = daemon::health::Health::new();
-    let synced = Arc::new(AtomicBool::new(false));
-    let ready = synced.clone();
-    health.ready("load-balancer", move || {
-        if ready.load(Ordering::Relaxed) { Ok(()) } else { Err("load balancer IPs are not synced".into()) }
-    });
-    if let Some(address) = config.metrics_address {
-        let listener = daemon::health::bind(address).await?;
-        tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));
-    }
+    let health = Health::new();
+    let synced = readiness_flag(&health, "load-balancer", "load balancer IPs are not synced");
+    serve_metrics(config.metrics_address, health, &token).await?;
     let wake = Arc::new(Notify::new());
     let nodes = watch(&Api::all(client.clone()), [], &wake, &token);
     let balancers = Balancers::new(&client, &config.node_name, pool, nodes, wake, &token)?;
@@ -174,21 +164,26 @@ pub async fn run_load_balancer_only(config: Config, token: CancellationToken) ->
     Ok(())
 }
 
+/// Adds a readiness check that fails with `message` while the returned flag is false.
+fn readiness_flag(health: &Health, name: &str, message: &'static str) -> Arc<AtomicBool> {
+    let flag = Arc::<AtomicBool>::default();
+    let is_ready = flag.clone();
+    health.ready(name, move || if is_ready.load(Ordering::Relaxed) { Ok(()) } else { Err(message.into()) });
+    flag
+}
+
+async fn serve_metrics(address: Option<SocketAddr>, health: Health, token: &CancellationToken) -> anyhow::Result<()> {
+    if let Some(address) = address {
+        tokio::spawn(daemon::health::serve(daemon::health::bind(address).await?, None, health, token.clone()));
+    }
+    Ok(())
+}
+
 /// Undoes what an earlier run with `--network-policy` set up, apart from the policy table.
-async fn remove_guards(config: &Config) -> anyhow::Result<()> {
+async fn remove_isolation(config: &Config) -> anyhow::Result<()> {
     Ports::new(config)?.detach_all().await?;
     cni::remove_if_present(&config.cni_conf_dir.join(cni::OVERRIDE_NAME))?;
     marks::remove().await
-}
-
-async fn balance(balancers: Option<Balancers>) -> Option<()> {
-    balancers?.run(|_| {}).await;
-    Some(())
-}
-
-async fn enforce(policies: Option<Enforcer>) -> Option<()> {
-    policies?.run().await;
-    Some(())
 }
 
 /// Notifies each of `wake` of changes that affect the pod network, and `balancing` of those that can move an address.
@@ -211,7 +206,7 @@ fn watch<const N: usize>(
             use client::Change;
             // Nodes update their status often, and most updates do not affect the network.
             let relevant = match change {
-                Change::Updated { old, new } => relevant(old) != relevant(new),
+                Change::Updated { old, new } => relevant_fields(old) != relevant_fields(new),
                 _ => true,
             };
             if relevant {
@@ -226,7 +221,7 @@ fn watch<const N: usize>(
 }
 
 /// Returns the parts of a Node that a sync depends on.
-fn relevant(node: &Node) -> impl PartialEq {
+fn relevant_fields(node: &Node) -> impl PartialEq {
     let spec = node.spec.as_ref().map(|spec| (spec.pod_cidr.clone(), spec.pod_cidrs.clone()));
     let status = node.status.as_ref();
     let available = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
@@ -235,10 +230,10 @@ fn relevant(node: &Node) -> impl PartialEq {
     (spec, status.and_then(|status| status.addresses.clone()), crate::plan::provided_ips(node), available, peer)
 }
 
-struct Loop {
+struct SyncLoop {
     node_name: String,
     cluster_cidrs: Vec<IpNet>,
-    foreign_routes: Warning,
+    foreign_routes: NodeWarning,
     /// `None` unless the mode is `wireguard`.
     encryption: Option<Encryption>,
     network: Network,
@@ -251,13 +246,13 @@ struct Loop {
     isolated: Option<Arc<AtomicBool>>,
 }
 
-impl Loop {
+impl SyncLoop {
     async fn run(mut self, enforced: Option<tokio::sync::watch::Receiver<bool>>) {
         if let Some(mut enforced) = enforced {
             // An error means that the daemon stops.
             let _ = enforced.wait_for(|enforced| *enforced).await;
         }
-        // Until then, a Node could be missing only because the list is incomplete, and its route would be removed.
+        // Wait for the full list, because the routes to Nodes that are missing from it would be removed.
         self.nodes.synced().await;
         let mut failures: u32 = 0;
         let mut checks = tokio::time::interval_at(Instant::now() + CHECK_PERIOD, CHECK_PERIOD);
@@ -271,8 +266,8 @@ impl Loop {
                     tracing::error!(error = format!("{error:#}"), "failed to set up the pod network; will retry");
                 }
             }
-            self.woken(failures, &mut checks).await;
-            tokio::time::sleep(COALESCE).await;
+            self.wait_for_work(failures, &mut checks).await;
+            tokio::time::sleep(COALESCE_DELAY).await;
         }
     }
 
@@ -295,7 +290,8 @@ impl Loop {
             encryption.update(&self.network.tunnel, synced.as_ref().err());
         }
         if let Err(error) = synced {
-            // A broken route must not keep other nodes relying on isolation that was turned off.
+            // Even if a route failed, withdraw the report of isolation if that was disabled, because other nodes rely
+            // on it.
             if let Some(node) = self.own_node().filter(|node| status::reports_isolation(node))
                 && let Err(error) = self.report(&node).await
             {
@@ -308,7 +304,7 @@ impl Loop {
             tracing::info!(pod_cidrs = ?plan.pod_cidrs, routes = plan.routes.len(), "the pod network is set up");
         }
         if let Some(node) = self.own_node() {
-            // Before the condition, so that other nodes do not take this one for a node without encryption.
+            // Publish the key before the condition, so that other nodes do not report this one as lacking encryption.
             encryption::publish_key(&self.api, &node, self.network.tunnel.public_key.as_ref()).await?;
             self.report(&node).await?;
         }
@@ -327,9 +323,9 @@ impl Loop {
         status::report(&self.api, node, isolates).await
     }
 
-    /// Returns when there is something to do.
-    async fn woken(&mut self, failures: u32, checks: &mut tokio::time::Interval) {
-        let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MOST);
+    /// Returns when a sync is needed, or a failed one should be retried.
+    async fn wait_for_work(&mut self, failures: u32, checks: &mut tokio::time::Interval) {
+        let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
         loop {
             tokio::select! {
                 () = self.wake.notified() => return,
@@ -338,7 +334,7 @@ impl Loop {
             }
             if failures > 0 {
                 // Check the rules, so that the retry restores flushed ones even while a route keeps failing.
-                self.network.rules_live().await;
+                self.network.rules_present().await;
                 return;
             }
             match self.network.needs_sync().await {

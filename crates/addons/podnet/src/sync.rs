@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::FutureExt;
+use ipnet::IpNet;
 use netfilter::Iptables;
 use tokio::sync::Notify;
 
@@ -26,18 +27,19 @@ pub struct Network {
     netlink: Netlink,
     changes: Changes,
     /// The pod CIDRs of the last plan.
-    pod_cidrs: Vec<ipnet::IpNet>,
+    pod_cidrs: Vec<IpNet>,
     /// The pod MTU that the last sync detected.
     pod_mtu: Option<u32>,
     /// Used in [`Mode::Wireguard`] only.
     pub(crate) tunnel: Tunnel,
     /// Whether an earlier process in [`Mode::Wireguard`] may have left its interface and routes.
     may_have_wireguard: bool,
-    requires_tunnel_mark: bool,
+    /// Makes the VXLAN devices drop packets without the [marks](crate::policy::marks), which the caller must set up.
+    pub(crate) requires_tunnel_mark: bool,
     gate: Option<PathBuf>,
     random_fully: bool,
-    /// The rules as last written, per IP family: rewritten when the plan changes, or when they are gone.
-    written: [Option<String>; 2],
+    /// The pod and cluster CIDRs of the iptables rules last written, for IPv4 and IPv6. `None` if they must be written.
+    written: [Option<(IpNet, IpNet)>; 2],
 }
 
 impl Network {
@@ -64,11 +66,6 @@ impl Network {
         })
     }
 
-    /// Makes the VXLAN devices drop packets without the [marks](crate::policy::marks), which the caller must set up.
-    pub(crate) fn require_tunnel_mark(&mut self) {
-        self.requires_tunnel_mark = true;
-    }
-
     /// Makes new pods depend on the [gate](crate::gate), which the caller must open.
     pub(crate) fn require_gate(&mut self) {
         self.gate = Some(crate::gate::path(&self.config.cni_state_dir));
@@ -78,13 +75,13 @@ impl Network {
         self.pod_cidrs.clone_from(&plan.pod_cidrs);
         self.apply_settings()?;
         self.sync_rules(plan).await?;
-        // A route that cannot be made yet, as its node is down, must not keep local pods from starting.
+        // A route that fails, for example because its node is down, must not prevent local pods from starting.
         let routed = if self.config.mode == Mode::Wireguard {
             self.route_encrypted(plan).await
         } else {
             self.route_plain(plan).await
         };
-        let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
+        let freed = bridge::remove_stale_gateways(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
         let link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
         self.pod_mtu = match self.config.mode {
             Mode::Direct => link_mtu,
@@ -96,27 +93,27 @@ impl Network {
     }
 
     async fn route_plain(&mut self, plan: &Plan) -> anyhow::Result<()> {
-        // First, because its interface has the address that the VXLAN interfaces need.
+        // Remove WireGuard first, because its interface has the address that the VXLAN interfaces need.
         if self.may_have_wireguard {
             wireguard::remove(&self.netlink).await?;
             self.may_have_wireguard = false;
         }
-        let (handle, is_required) = (self.netlink.handle(), self.requires_tunnel_mark);
-        let guard = |link| ports::guard_tunnel(handle, link, is_required).boxed();
+        let (handle, is_required) = (&self.netlink.handle, self.requires_tunnel_mark);
+        let guard = |link| ports::filter_tunnel(handle, link, is_required).boxed();
         let (routes, tunnelled) = vxlan::sync(&self.netlink, plan, self.config.mode, &guard).await;
         self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
-        tunnelled.and(routed.map_err(anyhow::Error::from))
+        tunnelled.and(routed)
     }
 
     /// Closes every unencrypted path before it opens the tunnel, which may fail.
     async fn route_encrypted(&mut self, plan: &Plan) -> anyhow::Result<()> {
-        self.tunnel.seal(&self.netlink, plan, &self.config.cluster_cidrs).await?;
+        self.tunnel.block_plaintext(&self.netlink, plan, &self.config.cluster_cidrs).await?;
         self.netlink.sync(&Routes::new()).await?;
         for link in vxlan::DEVICES {
             self.netlink.delete_link(link).await?;
         }
-        self.tunnel.is_sealed = true;
+        self.tunnel.is_plaintext_blocked = true;
         self.tunnel.open(&self.netlink, plan, &self.config.cluster_cidrs).await
     }
 
@@ -126,7 +123,7 @@ impl Network {
         if self.pod_cidrs.is_empty() {
             return Ok(false);
         }
-        let flushed = !self.rules_live().await;
+        let flushed = !self.rules_present().await;
         self.apply_settings()?;
         self.write_cni().await?;
         Ok(self.changes.take() || flushed)
@@ -143,12 +140,12 @@ impl Network {
 
     async fn sync_rules(&mut self, plan: &Plan) -> anyhow::Result<()> {
         for (family, written) in self.written.iter_mut().enumerate() {
-            let of_family = |cidr: &&ipnet::IpNet| cidr.addr().is_ipv4() == (family == 0);
+            let of_family = |cidr: &&IpNet| cidr.addr().is_ipv4() == (family == 0);
             let pod_cidr = plan.pod_cidrs.iter().find(of_family);
             let cluster_cidr = self.config.cluster_cidrs.iter().find(of_family);
             let (Some(pod_cidr), Some(cluster_cidr)) = (pod_cidr, cluster_cidr) else { continue };
-            let wanted = format!("{pod_cidr} {cluster_cidr}");
-            if written.as_ref() == Some(&wanted) {
+            let wanted = (*pod_cidr, *cluster_cidr);
+            if *written == Some(wanted) {
                 continue;
             }
             let iptables = iptables(family);
@@ -161,11 +158,11 @@ impl Network {
     }
 
     /// Returns whether the rules still exist. If they were flushed, the next sync writes them again.
-    pub async fn rules_live(&mut self) -> bool {
+    pub async fn rules_present(&mut self) -> bool {
         let mut live = true;
         for (family, written) in self.written.iter_mut().enumerate().filter(|(_, written)| written.is_some()) {
             match list_ours(iptables(family)).await {
-                Ok(save) if rules::are_live(&save) => {}
+                Ok(save) if rules::are_present(&save) => {}
                 Ok(_) => {
                     tracing::warn!("pod network iptables rules were flushed by another process; restoring them");
                     live = false;

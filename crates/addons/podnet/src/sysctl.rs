@@ -11,7 +11,7 @@ pub fn apply(ipv6: bool) -> anyhow::Result<()> {
     set("net/ipv4/ip_forward", "1")?;
     if ipv6 {
         // With forwarding on, the kernel ignores router advertisements by default, and would lose this default route.
-        for link in advertised(&std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default()) {
+        for link in links_with_advertised_route(&std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default()) {
             let key = format!("net/ipv6/conf/{link}/accept_ra");
             if std::fs::read_to_string(path(&key)).is_ok_and(|now| now.trim() == "1") {
                 set(&key, "2")?;
@@ -38,7 +38,7 @@ pub(crate) fn use_marks_in_strict_source_checks(links: &[String]) -> anyhow::Res
 }
 
 /// Returns the links whose default route came from a router advertisement.
-fn advertised(routes: &str) -> impl Iterator<Item = &str> {
+fn links_with_advertised_route(routes: &str) -> impl Iterator<Item = &str> {
     const RTF_ADDRCONF: u32 = 0x4_0000;
     routes.lines().filter_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
         [_, "00", .., flags, link] if u32::from_str_radix(flags, 16).ok()? & RTF_ADDRCONF != 0 => Some(link),
@@ -71,8 +71,8 @@ fn path(key: &str) -> std::path::PathBuf {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_the_way_out_keeps_its_routers() {
+    fn only_links_with_an_advertised_default_route_are_selected() {
         let routes = "0 00 0 00 fe80 400 1 0 00450003 eth0\n0 00 0 00 fd00 400 1 0 00000003 eth1\nfd00 40 0 00 0 100 1 0 004c0001 cni0";
-        assert_eq!(Vec::from_iter(super::advertised(routes)), ["eth0"]);
+        assert_eq!(Vec::from_iter(super::links_with_advertised_route(routes)), ["eth0"]);
     }
 }

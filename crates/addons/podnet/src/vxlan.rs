@@ -29,16 +29,16 @@ use crate::config::Mode;
 use crate::plan::Plan;
 use crate::routes::{Hop, Netlink, Routes};
 
-/// For IPv4 and for IPv6.
+/// The device names for IPv4 and for IPv6.
 pub const DEVICES: [&str; 2] = ["cox-vxlan4", "cox-vxlan6"];
 pub const PORT: u16 = 4789;
 pub const VNI: u32 = 244;
-/// The inner Ethernet header, and VXLAN's, UDP's and IP's around it.
+/// The size of the inner Ethernet header and the outer VXLAN, UDP and IP headers, for IPv4 and for IPv6.
 const OVERHEAD_BYTES: [u32; 2] = [14 + 8 + 8 + 20, 14 + 8 + 8 + 40];
 const ETHERNET_MTU: u32 = 1500;
 
 /// Sets up the packet filter of the device with this index, before the device is brought up.
-type Guard<'a> = dyn Fn(u32) -> BoxFuture<'a, anyhow::Result<()>> + Sync + 'a;
+type AttachFilter<'a> = dyn Fn(u32) -> BoxFuture<'a, anyhow::Result<()>> + Sync + 'a;
 
 /// A node that is reached through the tunnel.
 struct Remote {
@@ -62,11 +62,11 @@ pub(crate) async fn sync(
     netlink: &Netlink,
     plan: &Plan,
     mode: Mode,
-    guard: &Guard<'_>,
+    guard: &AttachFilter<'_>,
 ) -> (Routes, anyhow::Result<()>) {
     let (mut routes, mut remotes) = (Routes::new(), [Vec::new(), Vec::new()]);
     for (&pods, &node) in &plan.routes {
-        match underlay(netlink.handle(), node, mode).await {
+        match underlay(&netlink.handle, node, mode).await {
             Some(link) => remotes[usize::from(node.is_ipv6())].push(Remote { pods, node, link }),
             None => drop(routes.insert(pods, Hop::Direct(node))),
         }
@@ -79,7 +79,7 @@ pub(crate) async fn sync(
                 let created = tunnel(netlink, family, *own, remotes, guard, &mut routes).await;
                 created.and(set_source(netlink, family, &plan.addresses).await)
             }
-            None => netlink.delete_link(DEVICES[family]).await.map_err(anyhow::Error::from),
+            None => netlink.delete_link(DEVICES[family]).await,
         };
         result = result.and(synced.with_context(|| format!("failed to set up VXLAN interface {}", DEVICES[family])));
     }
@@ -103,10 +103,10 @@ async fn tunnel(
     family: usize,
     own: IpNet,
     remotes: &[Remote],
-    guard: &Guard<'_>,
+    guard: &AttachFilter<'_>,
     routes: &mut Routes,
 ) -> anyhow::Result<()> {
-    let handle = netlink.handle();
+    let handle = &netlink.handle;
     let below = netlink.least_mtu(remotes.iter().map(|remote| remote.link).collect()).await;
     let mtu = below
         .context("failed to read the underlying network interface")?
@@ -130,7 +130,7 @@ async fn tunnel(
 /// Sends from the Node's address, because other nodes drop VXLAN from the host's other addresses. Behind NAT, where
 /// the host does not have that address, the kernel chooses.
 async fn set_source(netlink: &Netlink, family: usize, addresses: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
-    let assigned = crate::addresses::list(netlink.handle()).await?;
+    let assigned = crate::addresses::list(&netlink.handle).await?;
     let usable = |ip: &IpAddr| usize::from(ip.is_ipv6()) == family && addresses.contains(ip);
     let any = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)][family];
     let wanted = assigned.iter().filter_map(crate::addresses::address).find(usable).unwrap_or(any);
@@ -143,7 +143,7 @@ async fn set_source(netlink: &Netlink, family: usize, addresses: &BTreeSet<IpAdd
         IpAddr::V4(ip) => change.local(ip),
         IpAddr::V6(ip) => change.local6(ip),
     };
-    netlink.handle().link().change(change.build()).execute().await.context("failed to set the source address")
+    netlink.handle.link().change(change.build()).execute().await.context("failed to set the source address")
 }
 
 fn source(link: &LinkMessage) -> Option<IpAddr> {
@@ -159,8 +159,8 @@ fn source(link: &LinkMessage) -> Option<IpAddr> {
 }
 
 /// Creates or repairs the device, and returns its index.
-async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32, guard: &Guard<'_>) -> anyhow::Result<u32> {
-    let (handle, address) = (netlink.handle(), hardware_address(own));
+async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32, guard: &AttachFilter<'_>) -> anyhow::Result<u32> {
+    let (handle, address) = (&netlink.handle, hardware_address(own));
     let ours = |link: &LinkMessage| link.attributes.contains(&LinkAttribute::Address(address.clone()));
     if netlink.link(name).await?.filter(ours).is_none() {
         // The device may remain from an earlier pod CIDR of this node.

@@ -6,16 +6,16 @@ use client::recorder::{Recorder, Type};
 use k8s_openapi::api::core::v1::ObjectReference;
 
 /// Shorter than the lifetime of an Event.
-const REPEAT: Duration = Duration::from_secs(10 * 60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-pub struct Warning {
+pub struct NodeWarning {
     recorder: Recorder,
     node: ObjectReference,
     reason: &'static str,
     reported: Option<(String, Instant)>,
 }
 
-impl Warning {
+impl NodeWarning {
     pub fn new(recorder: &Recorder, node_name: &str, reason: &'static str) -> Self {
         // As in the kubelet's Events, the name stands for the UID. `kubectl events --for` selects by API version too.
         let (kind, name) = (Some("Node".to_owned()), Some(node_name.to_owned()));
@@ -26,7 +26,7 @@ impl Warning {
 
     /// Reports `problem` unless it was reported recently. `None` means that it is resolved.
     pub fn set(&mut self, problem: Option<String>) {
-        self.reported.take_if(|(message, at)| problem.as_ref() != Some(message) || at.elapsed() >= REPEAT);
+        self.reported.take_if(|(message, at)| problem.as_ref() != Some(message) || at.elapsed() >= REPEAT_INTERVAL);
         if let (Some(message), None) = (problem, &self.reported) {
             tracing::warn!(reason = self.reason, "{message}");
             self.recorder.event(&self.node, Type::Warning, self.reason, &message);

@@ -17,7 +17,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
-use proxy::kernel::Kernel;
+use proxy::kernel::KernelRules;
 use proxyrules::{Config, Family, LocalDetector, Mode, Model, Observed, Sync};
 use serde_json::{Value, json};
 
@@ -60,7 +60,7 @@ fn main() -> anyhow::Result<()> {
     let flags = Flags::parse();
     for mode in Mode::ALL.into_iter().filter(|mode| flags.modes.iter().any(|name| name == mode.as_str())) {
         for &services in &flags.services {
-            let run = Run { flags: &flags, kernel: Kernel { mode, family: Family::V4 }, services };
+            let run = Run { flags: &flags, kernel: KernelRules { mode, family: Family::V4 }, services };
             std::thread::scope(|scope| scope.spawn(|| run.in_namespace()).join()).expect("a run does not panic")?;
         }
     }
@@ -69,7 +69,7 @@ fn main() -> anyhow::Result<()> {
 
 struct Run<'a> {
     flags: &'a Flags,
-    kernel: Kernel,
+    kernel: KernelRules,
     services: u32,
 }
 

@@ -3,17 +3,17 @@
 use anyhow::Context;
 use proxyrules::{Family, Mode};
 
-use crate::kernel::Kernel;
+use crate::kernel::KernelRules;
 
 /// Removes the rules of every mode and family, and returns the first error.
 pub async fn run() -> anyhow::Result<()> {
     crate::iptables_backend::select().await?;
     let mut result = Ok(());
     for mode in Mode::ALL {
-        let removed = Kernel { mode, family: Family::V4 }.remove().await;
+        let removed = KernelRules { mode, family: Family::V4 }.remove().await;
         result = result.and(removed.with_context(|| format!("failed to remove {} rules", mode.as_str())));
         // A kernel may lack IPv6; then there is nothing of ours to remove.
-        if let Err(error) = (Kernel { mode, family: Family::V6 }).remove().await {
+        if let Err(error) = (KernelRules { mode, family: Family::V6 }).remove().await {
             tracing::warn!(%error, mode = mode.as_str(), "failed to remove IPv6 proxy rules");
         }
     }
@@ -22,10 +22,10 @@ pub async fn run() -> anyhow::Result<()> {
 
 /// Removes the rules of the other mode, and returns whether that succeeded. It runs after the first sync, so that
 /// Services keep working while a node changes its mode.
-pub(crate) async fn other_modes(ours: Kernel) -> bool {
+pub(crate) async fn other_modes(ours: KernelRules) -> bool {
     let mut is_done = true;
     for mode in Mode::ALL.into_iter().filter(|mode| *mode != ours.mode) {
-        if let Err(error) = (Kernel { mode, ..ours }).remove().await {
+        if let Err(error) = (KernelRules { mode, ..ours }).remove().await {
             tracing::warn!(%error, mode = mode.as_str(), "failed to clean up leftover rules of the unused proxy mode");
             is_done = false;
         }

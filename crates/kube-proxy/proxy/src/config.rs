@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_upstreams_units_are_taken() {
+    fn flags_from_upstream_unit_files_are_accepted() {
         let args = ["--kubeconfig=/k", "--master=https://api:6443", "--feature-gates=", "--oom-score-adj", "-998"];
         let config = load(None, &args).expect("valid");
         assert_eq!((config.master, config.oom_score_adj), ("https://api:6443".parse().ok(), Some(-998)));

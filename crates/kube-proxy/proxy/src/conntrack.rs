@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_is_the_default_and_zero_leaves_alone() {
+    fn null_selects_the_default_and_zero_keeps_the_sysctl() {
         let of = |yaml| {
             Vec::from_iter(daemon::config::yaml::<Conntrack>(yaml).expect("valid").settings(2).map(|(_, value)| value))
         };

@@ -1,13 +1,12 @@
 //! A small HTTP server for the health checks of load balancers, which look at the status code.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use daemon::connection_limit::ConnectionLimiter;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -21,25 +20,19 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// connections open.
 const MAX_CONNECTIONS: usize = 64;
 
-/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     pub status: StatusCode,
     pub headers: Vec<(&'static str, String)>,
-    /// JSON.
+    /// A JSON document.
     pub body: String,
 }
 
 /// Returns the response for a path, or `None` for 404.
 pub type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
 
-/// Serves until the token is cancelled.
-pub async fn serve(listener: TcpListener, handler: Handler, token: CancellationToken) {
-    serve_on(listener, |_| true, handler, token).await;
-}
-
-/// Like [`serve`], but closes connections to local addresses that `is_served` rejects.
-pub(crate) async fn serve_on(
+/// Serves until the token is cancelled. Closes connections to local addresses that `is_served` rejects.
+pub async fn serve(
     listener: TcpListener,
     is_served: impl Fn(IpAddr) -> bool,
     handler: Handler,
@@ -64,8 +57,7 @@ pub(crate) async fn serve_on(
 
 async fn connection(stream: tokio::net::TcpStream, handler: Handler) {
     let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
-        let response = respond(handler(request.uri().path()));
-        async move { Ok::<_, Infallible>(response) }
+        std::future::ready(respond(handler(request.uri().path())))
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
@@ -74,22 +66,16 @@ async fn connection(stream: tokio::net::TcpStream, handler: Handler) {
     }
 }
 
-fn respond(page: Option<Page>) -> Response<Full<Bytes>> {
+fn respond(page: Option<Page>) -> http::Result<Response<Full<Bytes>>> {
     let Some(page) = page else {
-        let mut response = Response::new(Full::new(Bytes::from_static(b"404 page not found\n")));
-        *response.status_mut() = StatusCode::NOT_FOUND;
-        return response;
+        return Response::builder().status(StatusCode::NOT_FOUND).body("404 page not found\n".into());
     };
-    let mut headers = HeaderMap::new();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert("X-Content-Type-Options", HeaderValue::from_static("nosniff"));
+    let mut response = Response::builder()
+        .status(page.status)
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
     for (name, value) in page.headers {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
-            headers.insert(name, value);
-        }
+        response = response.header(name, value);
     }
-    let mut response = Response::new(Full::new(Bytes::from(page.body)));
-    *response.status_mut() = page.status;
-    *response.headers_mut() = headers;
-    response
+    response.body(page.body.into())
 }

@@ -18,7 +18,9 @@ pub async fn select() -> anyhow::Result<()> {
         "" => return Ok(()),
         "nft" => Backend::Nft,
         "legacy" => Backend::Legacy,
-        "auto" if !is_kubelets(Backend::Nft).await && is_kubelets(Backend::Legacy).await => Backend::Legacy,
+        "auto" if !has_kubelet_chains(Backend::Nft).await && has_kubelet_chains(Backend::Legacy).await => {
+            Backend::Legacy
+        }
         "auto" => Backend::Nft,
         other => anyhow::bail!("{VARIABLE} must be auto, nft or legacy, not {other:?}"),
     };
@@ -36,7 +38,7 @@ pub fn commands(family: Family) -> Iptables {
     SELECTED.get().map_or(plain, |backend| plain.with_backend(*backend))
 }
 
-async fn is_kubelets(backend: Backend) -> bool {
+async fn has_kubelet_chains(backend: Backend) -> bool {
     for family in [Iptables::V4, Iptables::V6] {
         // The command fails if the kernel lacks the backend or the family.
         let rules = family.with_backend(backend).save().await.unwrap_or_default();

@@ -6,12 +6,12 @@ use netfilter::{Error, Iptables, nft};
 use proxyrules::{Family, Frontend, Mode, Observed, Probe, Sync};
 
 #[derive(Debug, Clone, Copy)]
-pub struct Kernel {
+pub struct KernelRules {
     pub mode: Mode,
     pub family: Family,
 }
 
-impl Kernel {
+impl KernelRules {
     /// Reads the existing chains and jumps, for a full sync.
     pub async fn observe(self) -> Result<Observed, Error> {
         Ok(match self.mode {

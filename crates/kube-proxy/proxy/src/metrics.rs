@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 use proxyrules::{Mode, RuleSet, Stats, Table};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -27,7 +27,7 @@ pub struct ByPolicy {
     ip_family: &'static str,
 }
 
-type Durations = Family<ByFamily, Histogram, fn() -> Histogram>;
+type Durations = Family<ByFamily, Histogram>;
 
 /// Clones share the same metrics.
 #[derive(Debug, Clone)]
@@ -50,6 +50,12 @@ pub struct Metrics {
     no_local_endpoints: Family<ByPolicy, Gauge>,
 }
 
+fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
 fn sync_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
@@ -64,65 +70,46 @@ fn programming_histogram() -> Histogram {
 
 impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            sync: Family::new_with_constructor(sync_histogram),
-            full_sync: Family::new_with_constructor(sync_histogram),
-            partial_sync: Family::new_with_constructor(sync_histogram),
-            network_programming: Family::new_with_constructor(programming_histogram),
-            last_sync: Family::default(),
-            last_queued: Family::default(),
-            restore_failures: Family::default(),
-            partial_restore_failures: Family::default(),
-            nftables_failures: Family::default(),
-            rules: Family::default(),
-            rules_last: Family::default(),
-            service_changes: Family::default(),
-            services_pending: Family::default(),
-            endpoint_changes: Family::default(),
-            endpoints_pending: Family::default(),
-            no_local_endpoints: Family::default(),
+        let root = registry.sub_registry_with_prefix("kubeproxy");
+        let mut durations = |name: &str, help: &str, histogram: fn() -> Histogram| {
+            let family = Durations::new_with_constructor(histogram);
+            root.register(name, help, family.clone());
+            family
         };
-        metrics.register_durations(registry);
-        metrics.register_counts(registry);
-        metrics
-    }
-
-    fn register_durations(&self, registry: &mut Registry) {
-        let registry = registry.sub_registry_with_prefix("kubeproxy");
-        let mut add = |name: &str, help: &str, durations: &Durations| registry.register(name, help, durations.clone());
-        add("sync_proxy_rules_duration_seconds", "SyncProxyRules latency in seconds", &self.sync);
-        add("sync_full_proxy_rules_duration_seconds", "SyncProxyRules latency of full resyncs", &self.full_sync);
-        add("sync_partial_proxy_rules_duration_seconds", "SyncProxyRules latency of partial syncs", &self.partial_sync);
+        let sync = durations("sync_proxy_rules_duration_seconds", "SyncProxyRules latency in seconds", sync_histogram);
+        let help = "SyncProxyRules latency of full resyncs";
+        let full_sync = durations("sync_full_proxy_rules_duration_seconds", help, sync_histogram);
+        let help = "SyncProxyRules latency of partial syncs";
+        let partial_sync = durations("sync_partial_proxy_rules_duration_seconds", help, sync_histogram);
         let help = "In cluster network programming latency in seconds";
-        add("network_programming_duration_seconds", help, &self.network_programming);
-    }
-
-    fn register_counts(&self, registry: &mut Registry) {
-        let registry = registry.sub_registry_with_prefix("kubeproxy_sync_proxy_rules");
-        registry.register("last_timestamp_seconds", "The last time proxy rules were synced", self.last_sync.clone());
-        let help = "The last time a sync of proxy rules was queued";
-        registry.register("last_queued_timestamp_seconds", help, self.last_queued.clone());
-        let help = "Cumulative proxy iptables restore failures";
-        registry.register("iptables_restore_failures", help, self.restore_failures.clone());
-        let help = "Cumulative proxy iptables partial restore failures";
-        registry.register("iptables_partial_restore_failures", help, self.partial_restore_failures.clone());
-        registry.register(
-            "nftables_sync_failures",
-            "Cumulative proxy nftables sync failures",
-            self.nftables_failures.clone(),
-        );
-        registry.register("iptables_total", "Total number of iptables rules owned by kube-proxy", self.rules.clone());
-        let help = "Number of iptables rules written by kube-proxy in last sync";
-        registry.register("iptables_last", help, self.rules_last.clone());
-        registry.register("service_changes", "Cumulative proxy rules Service changes", self.service_changes.clone());
-        let help = "Pending proxy rules Service changes";
-        registry.register("service_changes_pending", help, self.services_pending.clone());
-        let help = "Cumulative proxy rules Endpoint changes";
-        registry.register("endpoint_changes", help, self.endpoint_changes.clone());
-        let help = "Pending proxy rules Endpoint changes";
-        registry.register("endpoint_changes_pending", help, self.endpoints_pending.clone());
-        let help = "Number of services with a Local traffic policy and no endpoints";
-        registry.register("no_local_endpoints", help, self.no_local_endpoints.clone());
+        let network_programming = durations("network_programming_duration_seconds", help, programming_histogram);
+        let r = registry.sub_registry_with_prefix("kubeproxy_sync_proxy_rules");
+        Self {
+            sync,
+            full_sync,
+            partial_sync,
+            network_programming,
+            last_sync: add(r, "last_timestamp_seconds", "The last time proxy rules were synced"),
+            last_queued: add(r, "last_queued_timestamp_seconds", "The last time a sync of proxy rules was queued"),
+            restore_failures: add(r, "iptables_restore_failures", "Cumulative proxy iptables restore failures"),
+            partial_restore_failures: add(
+                r,
+                "iptables_partial_restore_failures",
+                "Cumulative proxy iptables partial restore failures",
+            ),
+            nftables_failures: add(r, "nftables_sync_failures", "Cumulative proxy nftables sync failures"),
+            rules: add(r, "iptables_total", "Total number of iptables rules owned by kube-proxy"),
+            rules_last: add(r, "iptables_last", "Number of iptables rules written by kube-proxy in last sync"),
+            service_changes: add(r, "service_changes", "Cumulative proxy rules Service changes"),
+            services_pending: add(r, "service_changes_pending", "Pending proxy rules Service changes"),
+            endpoint_changes: add(r, "endpoint_changes", "Cumulative proxy rules Endpoint changes"),
+            endpoints_pending: add(r, "endpoint_changes_pending", "Pending proxy rules Endpoint changes"),
+            no_local_endpoints: add(
+                r,
+                "no_local_endpoints",
+                "Number of services with a Local traffic policy and no endpoints",
+            ),
+        }
     }
 
     pub fn of(&self, family: proxyrules::Family) -> FamilyMetrics {
@@ -130,7 +117,7 @@ impl Metrics {
     }
 }
 
-/// The metrics of one IP family.
+/// Records metrics with the `ip_family` label of one IP family.
 #[derive(Debug, Clone)]
 pub struct FamilyMetrics {
     all: Metrics,

@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cleanup;
 use crate::health::ProxyHealth;
-use crate::kernel::Kernel;
+use crate::kernel::KernelRules;
 use crate::metrics::FamilyMetrics;
 use crate::service_health::ServiceHealth;
 
-/// Another program may remove single rules without touching the canaries.
+/// The interval of full syncs. Another program may remove single rules, which the check for flushed rules misses.
 const FULL_SYNC_PERIOD: Duration = Duration::from_secs(3600);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -38,22 +38,21 @@ const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-ti
 #[derive(Debug, Clone, Copy)]
 pub struct Periods {
     pub min_sync: Duration,
-    pub canary: Duration,
+    pub flush_check: Duration,
 }
 
 pub struct Proxier {
     model: Mutex<Model>,
     wake: Notify,
     full_wanted: AtomicBool,
-    /// The rules of the other mode have been removed.
-    is_alone: AtomicBool,
-    triggers: Mutex<Vec<Timestamp>>,
-    /// Kept until they are deleted: the model names a flow once.
+    is_other_mode_removed: AtomicBool,
+    trigger_times: Mutex<Vec<Timestamp>>,
+    /// Stale conntrack flows, kept until their deletion succeeds, because the model reports each only once.
     stale_flows: Mutex<BTreeSet<StaleFlow>>,
     /// The UDP frontends of the rules that were found at startup, until their stale flows are deleted.
-    inherited: Mutex<BTreeSet<Frontend>>,
+    inherited_frontends: Mutex<BTreeSet<Frontend>>,
     started: Timestamp,
-    kernel: Kernel,
+    kernel: KernelRules,
     periods: Periods,
     health: Arc<ProxyHealth>,
     metrics: FamilyMetrics,
@@ -62,14 +61,14 @@ pub struct Proxier {
 impl Proxier {
     pub fn new(config: proxyrules::Config, periods: Periods, health: Arc<ProxyHealth>, metrics: FamilyMetrics) -> Self {
         Self {
-            kernel: Kernel { mode: config.mode, family: config.family },
+            kernel: KernelRules { mode: config.mode, family: config.family },
             model: Mutex::new(Model::new(config)),
             wake: Notify::new(),
             full_wanted: AtomicBool::new(true),
-            is_alone: AtomicBool::new(false),
-            triggers: Mutex::default(),
+            is_other_mode_removed: AtomicBool::new(false),
+            trigger_times: Mutex::default(),
             stale_flows: Mutex::default(),
-            inherited: Mutex::default(),
+            inherited_frontends: Mutex::default(),
             started: Timestamp::now(),
             periods,
             health,
@@ -88,7 +87,7 @@ impl Proxier {
     pub fn slice_changed(&self, slice: &EndpointSlice, deleted: bool) {
         self.metrics.endpoints_changed();
         if !deleted {
-            self.note_trigger(slice);
+            self.record_trigger_time(slice);
         }
         self.change(|model| if deleted { model.delete_slice(&SliceKey::of(slice)) } else { model.apply_slice(slice) });
     }
@@ -124,22 +123,22 @@ impl Proxier {
         self.kernel.family
     }
 
-    fn note_trigger(&self, slice: &EndpointSlice) {
+    fn record_trigger_time(&self, slice: &EndpointSlice) {
         let annotations = slice.metadata.annotations.as_ref();
         let Some(annotation) = annotations.and_then(|annotations| annotations.get(TRIGGER_ANNOTATION)) else { return };
-        let mut triggers = self.triggers.lock();
-        if triggers.len() < MAX_TRIGGERS {
+        let mut trigger_times = self.trigger_times.lock();
+        if trigger_times.len() < MAX_TRIGGERS {
             // A change from before this process started says nothing about its latency.
-            triggers.extend(annotation.parse::<Timestamp>().ok().filter(|time| *time > self.started));
+            trigger_times.extend(annotation.parse::<Timestamp>().ok().filter(|time| *time > self.started));
         }
     }
 
-    /// Runs until the token is cancelled; the rules stay.
+    /// Runs until the token is cancelled. The rules stay in the kernel afterwards.
     pub async fn run(&self, service_health: &ServiceHealth, token: CancellationToken) {
         self.inherit_frontends().await;
         let mut failures = 0;
         let mut last_full = Instant::now();
-        let mut next_check = last_full + self.periods.canary;
+        let mut next_check = last_full + self.periods.flush_check;
         loop {
             let started = Instant::now();
             let full = self.full_wanted.swap(false, Ordering::AcqRel) || last_full.elapsed() >= FULL_SYNC_PERIOD;
@@ -156,7 +155,7 @@ impl Proxier {
                 }
             }
             let next = async {
-                let woken = self.woken(failures, &mut next_check, service_health);
+                let woken = self.wait_for_work(failures, &mut next_check, service_health);
                 // While syncs fail, the next full sync may be overdue, and only the retry delay must apply.
                 let since = if failures == 0 { last_full } else { started };
                 let _ = tokio::time::timeout_at(since + FULL_SYNC_PERIOD, woken).await;
@@ -171,8 +170,8 @@ impl Proxier {
         // Lets the health check report a command that hangs.
         self.health.queued(self.family(), Timestamp::now());
         for mode in Mode::ALL {
-            match (Kernel { mode, ..self.kernel }).udp_frontends().await {
-                Ok(frontends) => self.inherited.lock().extend(frontends),
+            match (KernelRules { mode, ..self.kernel }).udp_frontends().await {
+                Ok(frontends) => self.inherited_frontends.lock().extend(frontends),
                 Err(error) => tracing::warn!(%error, mode = mode.as_str(), "failed to read existing proxy rules"),
             }
         }
@@ -180,7 +179,7 @@ impl Proxier {
 
     /// Returns when a sync is needed. Changes do not postpone `next_check`, because a partial sync can succeed although
     /// the rules were flushed.
-    async fn woken(&self, failures: u32, next_check: &mut Instant, service_health: &ServiceHealth) {
+    async fn wait_for_work(&self, failures: u32, next_check: &mut Instant, service_health: &ServiceHealth) {
         if failures > 0 {
             let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
             return tokio::time::sleep(delay).await;
@@ -190,7 +189,7 @@ impl Proxier {
                 () = self.wake.notified() => return,
                 () = tokio::time::sleep_until(*next_check) => {}
             }
-            *next_check = Instant::now() + self.periods.canary;
+            *next_check = Instant::now() + self.periods.flush_check;
             // Retry the health check servers, because a port that was in use may be free now.
             service_health.apply().await;
             let probe = self.model.lock().probe();
@@ -223,7 +222,7 @@ impl Proxier {
         // Mark every sync as pending, so that one that fails or hangs makes the health check fail.
         self.health.queued(self.family(), Timestamp::now());
         let observed = if full { Some(self.observe(failures).await?) } else { None };
-        let triggers = std::mem::take(&mut *self.triggers.lock());
+        let trigger_times = std::mem::take(&mut *self.trigger_times.lock());
         self.metrics.clear_pending();
         let sync = {
             let mut model = self.model.lock();
@@ -234,7 +233,7 @@ impl Proxier {
         };
         self.apply(&sync, full).await?;
         let now = Timestamp::now();
-        self.report(&sync, started.elapsed(), full, now, &triggers);
+        self.report(&sync, started.elapsed(), full, now, &trigger_times);
         let ports: Vec<_> = {
             let model = self.model.lock();
             service_health.set_addresses(model.config().family, model.config().node_port_addresses.clone());
@@ -247,18 +246,18 @@ impl Proxier {
     async fn apply(&self, sync: &Sync, full: bool) -> Result<(), Error> {
         self.stale_flows.lock().extend(sync.stale_flows.iter().cloned());
         self.kernel.write(sync).await.inspect_err(|_| self.metrics.write_failed(self.kernel.mode, full))?;
-        // Before flows are deleted, or the other mode's rules might make them anew.
-        if full && !self.is_alone.load(Ordering::Acquire) && cleanup::other_modes(self.kernel).await {
-            self.is_alone.store(true, Ordering::Release);
+        // Remove the other mode's rules before deleting flows, because those rules could recreate the flows.
+        if full && !self.is_other_mode_removed.load(Ordering::Acquire) && cleanup::other_modes(self.kernel).await {
+            self.is_other_mode_removed.store(true, Ordering::Release);
         }
-        let named = self.stale_flows.lock().clone();
-        if full || !named.is_empty() || !self.inherited.lock().is_empty() {
-            let filter = self.model.lock().flow_filter(named).with_inherited(&self.inherited.lock());
+        let reported = self.stale_flows.lock().clone();
+        if full || !reported.is_empty() || !self.inherited_frontends.lock().is_empty() {
+            let filter = self.model.lock().flow_filter(reported).with_inherited(&self.inherited_frontends.lock());
             let is_ipv6 = self.family() == proxyrules::Family::V6;
             match conntrack::delete_udp(is_ipv6, move |to, replier| filter.is_stale(to, replier)).await {
                 Ok(flows) => {
                     self.stale_flows.lock().clear();
-                    self.inherited.lock().clear();
+                    self.inherited_frontends.lock().clear();
                     tracing::debug!(flows, "deleted stale UDP conntrack entries");
                 }
                 Err(error) => {
@@ -269,7 +268,7 @@ impl Proxier {
         Ok(())
     }
 
-    fn report(&self, sync: &Sync, took: Duration, full: bool, now: Timestamp, triggers: &[Timestamp]) {
+    fn report(&self, sync: &Sync, took: Duration, full: bool, now: Timestamp, trigger_times: &[Timestamp]) {
         let model = self.model.lock();
         // Changes that arrived meanwhile have woken the loop again.
         self.health.updated(model.config().family, now);
@@ -280,7 +279,7 @@ impl Proxier {
         if let Some(rules) = model.rules() {
             self.metrics.rules(rules, text);
         }
-        for trigger in triggers {
+        for trigger in trigger_times {
             self.metrics.programmed(now.duration_since(*trigger).as_secs_f64().max(0.0));
         }
         let (ports, endpoints) = (stats.service_ports, stats.endpoints);
@@ -298,7 +297,7 @@ mod tests {
             let config = proxyrules::Config::new(proxyrules::Family::V4, "n");
             let metrics = daemon::metrics::Metrics::default().register(crate::metrics::Metrics::register);
             let (metrics, health) = (metrics.of(config.family), Arc::new(ProxyHealth::new(Duration::ZERO)));
-            let periods = Periods { min_sync: RETRY_FIRST, canary: RETRY_FIRST };
+            let periods = Periods { min_sync: RETRY_FIRST, flush_check: RETRY_FIRST };
             let proxier = Proxier::new(config, periods, health.clone(), metrics);
             let service_health = ServiceHealth::new(health.clone());
             let sync = std::pin::pin!(proxier.sync(true, 0, &service_health));

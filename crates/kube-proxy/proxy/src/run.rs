@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use client::informer::{Change, Informer, Key};
+use client::informer::{Change, Informer};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -113,7 +113,7 @@ async fn serve(
     }
     if let Some(address) = config.healthz_address {
         let listener = daemon::health::bind(address).await?;
-        tokio::spawn(http::serve(listener, health::handler(proxy_health.clone()), token.clone()));
+        tokio::spawn(http::serve(listener, |_| true, health::handler(proxy_health.clone()), token.clone()));
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ fn proxiers(
     health: &Arc<ProxyHealth>,
     metrics: &Metrics,
 ) -> anyhow::Result<Proxiers> {
-    let periods = Periods { min_sync: config.min_sync_period, canary: config.sync_period };
+    let periods = Periods { min_sync: config.min_sync_period, flush_check: config.sync_period };
     let mut families = vec![Family::V4];
     if config.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) || node_info.ips.iter().any(|ip| ip.is_ipv6()) {
         families.push(Family::V6);
@@ -181,17 +181,13 @@ fn watch_services(
     Informer::builder(Api::<Service>::all(client.clone()), selector)
         .trim(trim)
         .on_change(move |change| {
-            let key = Key::of(change.object().as_ref());
-            let key = ServiceKey::new(key.namespace, key.name);
-            let service = (!matches!(change, Change::Deleted(_))).then_some(change.object().as_ref());
-            service.inspect(|it| {
-                warn_if_cut(
-                    &it.metadata,
-                    it.spec.as_ref().and_then(|spec| spec.ports.as_deref()),
-                    bounds::ports_of_service(it),
-                )
-            });
-            proxiers.iter().for_each(|proxier| proxier.service_changed(&key, service));
+            let (service, deleted) = (change.object(), matches!(change, Change::Deleted(_)));
+            if !deleted {
+                let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref());
+                warn_if_ports_omitted(&service.metadata, ports, bounds::ports_of_service(service));
+            }
+            let key = ServiceKey::of(service);
+            proxiers.iter().for_each(|proxier| proxier.service_changed(&key, (!deleted).then_some(service)));
         })
         .start(token.clone())
 }
@@ -201,13 +197,9 @@ fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationT
     Informer::builder(Api::<EndpointSlice>::all(client.clone()), selector)
         .trim(|slice| slice.metadata.managed_fields = None)
         .on_change(move |change| {
-            let deleted = matches!(change, Change::Deleted(_));
-            warn_if_cut(
-                &change.object().metadata,
-                change.object().ports.as_deref(),
-                bounds::ports_of_slice(change.object()),
-            );
-            proxiers.iter().for_each(|proxier| proxier.slice_changed(change.object(), deleted));
+            let (slice, deleted) = (change.object(), matches!(change, Change::Deleted(_)));
+            warn_if_ports_omitted(&slice.metadata, slice.ports.as_deref(), bounds::ports_of_slice(slice));
+            proxiers.iter().for_each(|proxier| proxier.slice_changed(slice, deleted));
         })
         .start(token.clone())
 }
@@ -232,7 +224,7 @@ async fn follow_node(
     }
 }
 
-fn warn_if_cut<Port>(of: &ObjectMeta, ports: Option<&[Port]>, served: usize) {
+fn warn_if_ports_omitted<Port>(of: &ObjectMeta, ports: Option<&[Port]>, served: usize) {
     if ports.is_some_and(|all| all.len() > served) {
         tracing::warn!(
             namespace = of.namespace,

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::health::ProxyHealth;
-use crate::http::{Handler, Page, serve_on};
+use crate::http::{Handler, Page, serve};
 
 /// Runs one server per Service, for all of its IP families. The sync loops share it.
 pub struct ServiceHealth {
@@ -27,7 +27,7 @@ pub struct ServiceHealth {
 
 #[derive(Default)]
 struct State {
-    /// By family.
+    /// The health checks of IPv4 and of IPv6.
     wanted: [Vec<(ServiceKey, HealthCheckPort)>; 2],
     servers: HashMap<ServiceKey, Server>,
 }
@@ -107,7 +107,7 @@ impl ServiceHealth {
         let stop = CancellationToken::new();
         let handler = handler(self.proxy.clone(), key.clone(), local_endpoints.clone());
         let addresses = self.addresses.clone();
-        let task = tokio::spawn(serve_on(listener, move |ip| is_served(&addresses.lock(), ip), handler, stop.clone()));
+        let task = tokio::spawn(serve(listener, move |ip| is_served(&addresses.lock(), ip), handler, stop.clone()));
         Ok(Server { port: check.port, local_endpoints, stop, task })
     }
 }

@@ -56,22 +56,22 @@ impl Jump {
     }
 }
 
-const PORTALS: &str = "kubernetes service portals";
-const VISIBLE: &str = "kubernetes externally-visible service portals";
+const PORTALS_COMMENT: &str = "kubernetes service portals";
+const EXTERNAL_PORTALS_COMMENT: &str = "kubernetes externally-visible service portals";
 const LB_FIREWALL: &str = "kubernetes load balancer firewall";
 
 const JUMPS: [Jump; 12] = [
-    Jump::new(Table::Filter, "INPUT", EXTERNAL_SERVICES, NEW, VISIBLE),
-    Jump::new(Table::Filter, "FORWARD", EXTERNAL_SERVICES, NEW, VISIBLE),
+    Jump::new(Table::Filter, "INPUT", EXTERNAL_SERVICES, NEW, EXTERNAL_PORTALS_COMMENT),
+    Jump::new(Table::Filter, "FORWARD", EXTERNAL_SERVICES, NEW, EXTERNAL_PORTALS_COMMENT),
     Jump::new(Table::Filter, "INPUT", NODE_PORTS, "", "kubernetes health check service ports"),
-    Jump::new(Table::Filter, "FORWARD", SERVICES, NEW, PORTALS),
-    Jump::new(Table::Filter, "OUTPUT", SERVICES, NEW, PORTALS),
+    Jump::new(Table::Filter, "FORWARD", SERVICES, NEW, PORTALS_COMMENT),
+    Jump::new(Table::Filter, "OUTPUT", SERVICES, NEW, PORTALS_COMMENT),
     Jump::new(Table::Filter, "FORWARD", FORWARD, "", "kubernetes forwarding rules"),
     Jump::new(Table::Filter, "INPUT", PROXY_FIREWALL, NEW, LB_FIREWALL),
     Jump::new(Table::Filter, "OUTPUT", PROXY_FIREWALL, NEW, LB_FIREWALL),
     Jump::new(Table::Filter, "FORWARD", PROXY_FIREWALL, NEW, LB_FIREWALL),
-    Jump::new(Table::Nat, "OUTPUT", SERVICES, "", PORTALS),
-    Jump::new(Table::Nat, "PREROUTING", SERVICES, "", PORTALS),
+    Jump::new(Table::Nat, "OUTPUT", SERVICES, "", PORTALS_COMMENT),
+    Jump::new(Table::Nat, "PREROUTING", SERVICES, "", PORTALS_COMMENT),
     Jump::new(Table::Nat, "POSTROUTING", POSTROUTING, "", "kubernetes postrouting rules"),
 ];
 

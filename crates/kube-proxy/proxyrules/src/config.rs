@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// The proxy mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Iptables,
@@ -105,7 +104,7 @@ impl LocalDetector {
 pub enum NodePortAddresses {
     /// Every local address.
     All,
-    /// These only, already resolved from `--nodeport-addresses`.
+    /// The addresses that `--nodeport-addresses` resolved to.
     Only(BTreeSet<IpAddr>),
 }
 
@@ -120,13 +119,13 @@ pub struct Config {
     /// Addresses of the node of this family.
     pub node_ips: BTreeSet<IpAddr>,
     pub local_detector: LocalDetector,
-    /// Bit of the packet mark that asks for masquerade.
+    /// The bit of the packet mark that requests masquerading.
     pub masquerade_bit: u8,
     pub masquerade_all: bool,
     /// `MASQUERADE --random-fully`, where the kernel and iptables have it.
     pub random_fully: bool,
     pub node_port_addresses: NodePortAddresses,
-    /// Node ports answer on 127.0.0.1 too; needs `route_localnet`.
+    /// Whether node ports are also reachable on 127.0.0.1, which needs `route_localnet`.
     pub localhost_node_ports: bool,
     /// conntrack accepts TCP packets outside the window, so INVALID packets need not be dropped.
     pub conntrack_tcp_be_liberal: bool,

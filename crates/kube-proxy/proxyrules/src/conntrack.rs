@@ -16,17 +16,17 @@ pub type Frontend = (Option<IpAddr>, u16);
 /// Entries that a change may have made stale.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StaleFlow {
-    /// Where the client sends to; None for a node port, which any local address has.
+    /// The destination address, or `None` for a node port, which is open on any local address.
     pub destination: Option<IpAddr>,
     pub port: u16,
-    /// Where the entry translates to; None for entries that are not translated.
+    /// The DNAT target, or `None` for entries that are not translated.
     pub endpoint: Option<SocketAddr>,
 }
 
 /// The destinations and endpoints of a UDP service port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct UdpPort {
-    destinations: BTreeSet<(Option<IpAddr>, u16)>,
+    destinations: BTreeSet<Frontend>,
     endpoints: BTreeSet<SocketAddr>,
 }
 
@@ -50,9 +50,7 @@ impl UdpPort {
     }
 }
 
-fn by_destination<'a>(
-    ports: impl Iterator<Item = &'a UdpPort>,
-) -> HashMap<(Option<IpAddr>, u16), BTreeSet<SocketAddr>> {
+fn by_destination<'a>(ports: impl Iterator<Item = &'a UdpPort>) -> HashMap<Frontend, BTreeSet<SocketAddr>> {
     let mut endpoints: HashMap<_, BTreeSet<_>> = HashMap::new();
     for port in ports {
         for destination in &port.destinations {
@@ -62,7 +60,7 @@ fn by_destination<'a>(
     endpoints
 }
 
-/// Flows made stale by the step from `before` to `after`, both of one Service.
+/// Adds the flows that become stale when a Service's UDP ports change from `before` to `after`.
 pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTreeSet<StaleFlow>) {
     let (before, after, none) = (by_destination(before.iter()), by_destination(after.iter()), BTreeSet::new());
     for key @ (destination, port) in before.keys().chain(after.keys()) {
@@ -75,20 +73,20 @@ pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTr
     }
 }
 
-/// Tells the kernel's entries apart, by the rules of one sync.
+/// Decides which conntrack entries are stale, given the rules of one sync.
 pub struct FlowFilter {
-    endpoints: HashMap<(Option<IpAddr>, u16), BTreeSet<SocketAddr>>,
+    endpoints: HashMap<Frontend, BTreeSet<SocketAddr>>,
     node_ips: BTreeSet<IpAddr>,
-    named: BTreeSet<StaleFlow>,
+    reported: BTreeSet<StaleFlow>,
 }
 
 impl FlowFilter {
     pub(crate) fn new<'a>(
         ports: impl Iterator<Item = &'a UdpPort>,
         node_ips: BTreeSet<IpAddr>,
-        named: BTreeSet<StaleFlow>,
+        reported: BTreeSet<StaleFlow>,
     ) -> Self {
-        Self { endpoints: by_destination(ports), node_ips, named }
+        Self { endpoints: by_destination(ports), node_ips, reported }
     }
 
     /// Adds the frontends of an earlier process's rules. Those that no longer exist count as having no endpoints.
@@ -100,8 +98,9 @@ impl FlowFilter {
         self
     }
 
-    /// An entry is stale if it leads to none of its port's endpoints, and it is translated, the port has endpoints or a
-    /// change has named it. The first two also hold for a proxy that has just started and cannot know what changed.
+    /// An entry that leads to a current endpoint is never stale. Any other entry of a Service port is stale if it is
+    /// translated, if the port has endpoints, or if a sync has reported it. The first two conditions also work after a
+    /// restart, when the earlier changes are unknown.
     pub fn is_stale(&self, to: SocketAddr, replier: SocketAddr) -> bool {
         let [of_service, of_node] = [Some(to.ip()), None].map(|ip| self.endpoints.get(&(ip, to.port())));
         if of_service.iter().chain(&of_node).any(|endpoints| endpoints.contains(&replier)) {
@@ -109,9 +108,9 @@ impl FlowFilter {
         }
         let endpoint = Some(replier).filter(|replier| *replier != to);
         let known = of_service.or(of_node.filter(|_| endpoint.is_some() || self.node_ips.contains(&to.ip())));
-        let is_named = |destination| self.named.contains(&StaleFlow { destination, port: to.port(), endpoint });
+        let is_reported = |destination| self.reported.contains(&StaleFlow { destination, port: to.port(), endpoint });
         known.is_some_and(|endpoints| endpoint.is_some() || !endpoints.is_empty())
-            || is_named(Some(to.ip()))
-            || is_named(None)
+            || is_reported(Some(to.ip()))
+            || is_reported(None)
     }
 }

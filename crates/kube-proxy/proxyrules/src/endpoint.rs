@@ -30,9 +30,9 @@ impl SliceKey {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub address: SocketAddr,
-    /// On this node.
+    /// Whether the endpoint is on this node.
     pub local: bool,
-    /// On another node. One that names no node is neither.
+    /// Whether the endpoint is on another node. One without a `nodeName` is neither local nor remote.
     pub remote: bool,
     pub ready: bool,
     pub serving: bool,
@@ -50,7 +50,7 @@ pub(crate) fn service_of(slice: &EndpointSlice) -> Option<ServiceKey> {
     Some(ServiceKey::new(slice.metadata.namespace.clone().unwrap_or_default(), name))
 }
 
-/// Parses a slice; one of another family has no endpoints here.
+/// Returns the endpoints of a slice, or none if it is of another IP family.
 pub(crate) fn endpoints_of(slice: &EndpointSlice, family: Family, node_name: &str) -> SliceEndpoints {
     let mut by_port = SliceEndpoints::new();
     if slice.address_type != family.address_type() {

@@ -15,7 +15,7 @@ use crate::topology::ResolvedPort;
 pub(crate) struct Iptables {
     pub rules: RuleSet,
     fragments: BTreeMap<ServiceKey, Fragments>,
-    touched: BTreeSet<(Table, String)>,
+    changed_chains: BTreeSet<(Table, String)>,
     shared_changed: [bool; SHARED.len()],
     compact: bool,
     changed_buckets: BTreeSet<(Table, u8)>,
@@ -56,24 +56,24 @@ impl Iptables {
         let changed = std::mem::take(&mut self.shared_changed);
         for (_, shared) in changed.iter().zip(&SHARED).filter(|(changed, _)| **changed) {
             self.rules.set(shared.table, shared.chain, self.shared_body(shared, config));
-            self.touched.insert((shared.table, shared.chain.to_owned()));
+            self.changed_chains.insert((shared.table, shared.chain.to_owned()));
         }
-        let touched = std::mem::take(&mut self.touched);
+        let changed_chains = std::mem::take(&mut self.changed_chains);
         let mut change = Change::default();
-        for (table, chain) in &touched {
+        for (table, chain) in &changed_chains {
             match self.rules.get(*table, chain) {
                 Some(body) => change.write(*table, chain, body),
                 None => change.delete(*table, chain),
             }
         }
-        (!touched.is_empty()).then(|| change.to_text())
+        (!changed_chains.is_empty()).then(|| change.to_text())
     }
 
     /// Writes every chain, puts back the jumps that are missing, and deletes chains of ports that no longer exist.
-    pub fn everything(&mut self, config: &Config, observed: &Observed) -> String {
+    pub fn full_sync(&mut self, config: &Config, observed: &Observed) -> String {
         self.fill_buckets(config);
         self.put(Table::Nat, CLUSTER_IPS.to_owned(), self.compact.then(|| buckets::dispatch(config)));
-        self.touched.clear();
+        self.changed_chains.clear();
         self.shared_changed = Default::default();
         base::render(config, &mut self.rules);
         for shared in &SHARED {
@@ -134,11 +134,11 @@ impl Iptables {
             None => self.rules.remove(table, &chain),
         };
         if has_changed {
-            self.touched.insert((table, chain));
+            self.changed_chains.insert((table, chain));
         }
     }
 
-    fn shared_body(&self, shared: &Shared, config: &Config) -> String {
+    fn shared_body(&self, shared: &SharedChain, config: &Config) -> String {
         let mut body: String = self.fragments.values().map(shared.part).collect();
         if shared.table == Table::Nat && shared.chain == base::SERVICES {
             if self.compact {
@@ -155,18 +155,19 @@ impl Iptables {
 }
 
 /// A chain that all Services contribute to.
-struct Shared {
+struct SharedChain {
     table: Table,
     chain: &'static str,
     part: fn(&Fragments) -> &str,
 }
 
-const FILTER_SERVICES: Shared = Shared { table: Table::Filter, chain: base::SERVICES, part: |f| &f.filter_services };
-const SHARED: [Shared; 6] = [
-    Shared { table: Table::Nat, chain: base::SERVICES, part: |f| &f.nat_services },
-    Shared { table: Table::Nat, chain: base::NODE_PORTS, part: |f| &f.nat_node_ports },
+const FILTER_SERVICES: SharedChain =
+    SharedChain { table: Table::Filter, chain: base::SERVICES, part: |f| &f.filter_services };
+const SHARED: [SharedChain; 6] = [
+    SharedChain { table: Table::Nat, chain: base::SERVICES, part: |f| &f.nat_services },
+    SharedChain { table: Table::Nat, chain: base::NODE_PORTS, part: |f| &f.nat_node_ports },
     FILTER_SERVICES,
-    Shared { table: Table::Filter, chain: base::EXTERNAL_SERVICES, part: |f| &f.filter_external },
-    Shared { table: Table::Filter, chain: base::NODE_PORTS, part: |f| &f.filter_node_ports },
-    Shared { table: Table::Filter, chain: base::PROXY_FIREWALL, part: |f| &f.filter_firewall },
+    SharedChain { table: Table::Filter, chain: base::EXTERNAL_SERVICES, part: |f| &f.filter_external },
+    SharedChain { table: Table::Filter, chain: base::NODE_PORTS, part: |f| &f.filter_node_ports },
+    SharedChain { table: Table::Filter, chain: base::PROXY_FIREWALL, part: |f| &f.filter_firewall },
 ];

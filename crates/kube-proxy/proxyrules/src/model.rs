@@ -36,7 +36,6 @@ pub struct HealthCheckPort {
     pub local_endpoints: usize,
 }
 
-/// Counts for the metrics.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Stats {
     pub service_ports: usize,
@@ -99,10 +98,7 @@ impl Model {
     }
 
     pub fn apply_service(&mut self, service: &Service) {
-        let key = ServiceKey::new(
-            service.metadata.namespace.clone().unwrap_or_default(),
-            service.metadata.name.clone().unwrap_or_default(),
-        );
+        let key = ServiceKey::of(service);
         let ports = ports_of(service, self.config.family);
         if ports.is_empty() {
             self.delete_service(&key);
@@ -168,17 +164,17 @@ impl Model {
         stale_flows.retain(|flow| flow.endpoint.is_some());
         match &mut self.rules {
             Rules::Iptables(rules) => {
-                Sync { prepare: None, restore: Some(rules.everything(&self.config, observed)), stale_flows }
+                Sync { prepare: None, restore: Some(rules.full_sync(&self.config, observed)), stale_flows }
             }
-            Rules::Nftables(rules) => Sync { stale_flows, ..rules.everything(&self.config, &observed.nft_chains) },
+            Rules::Nftables(rules) => Sync { stale_flows, ..rules.full_sync(&self.config, &observed.nft_chains) },
         }
     }
 
     /// Returns a filter for stale conntrack entries, from the rules of the last sync and the flows that syncs have
-    /// reported (`named`) since the last cleanup.
-    pub fn flow_filter(&self, named: BTreeSet<StaleFlow>) -> FlowFilter {
+    /// reported (`reported`) since the last cleanup.
+    pub fn flow_filter(&self, reported: BTreeSet<StaleFlow>) -> FlowFilter {
         let ports = self.rendered.values().flat_map(|rendered| &rendered.udp);
-        FlowFilter::new(ports, self.config.node_ips.clone(), named)
+        FlowFilter::new(ports, self.config.node_ips.clone(), reported)
     }
 
     /// Returns the check for flushed rules, for the rules of the last sync.

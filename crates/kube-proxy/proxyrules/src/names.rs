@@ -1,14 +1,15 @@
 //! The names of service ports and of their chains.
 //!
-//! A chain's name is a prefix and the first 16 characters of base32(sha256(what it serves)), because the kernel limits
-//! a chain's name to 28 characters.
+//! A chain's name is a prefix and the first 16 characters of the base32 SHA-256 of its port or endpoint, because the
+//! kernel limits a chain's name to 28 characters.
 
 use std::fmt;
 
+use k8s_openapi::api::core::v1::Service;
 use sha2::{Digest, Sha256};
 
-/// Length of the hash in a chain's name.
-const HASH_LEN: usize = 16;
+/// The bytes of the hash in a chain's name, which make 16 characters of base32.
+const HASH_BYTES: usize = 10;
 
 /// Namespace and name of a Service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,6 +21,11 @@ pub struct ServiceKey {
 impl ServiceKey {
     pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
+    }
+
+    pub fn of(service: &Service) -> Self {
+        let metadata = &service.metadata;
+        Self::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
     }
 }
 
@@ -73,11 +79,11 @@ impl fmt::Display for ServicePortName {
 /// The chains of one service port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServiceChains {
-    /// Endpoints of the whole cluster.
+    /// Balances over the endpoints of the whole cluster.
     pub cluster: String,
-    /// Endpoints on this node only.
+    /// Balances over the endpoints on this node.
     pub local: String,
-    /// Where traffic from outside of the cluster enters.
+    /// Handles traffic to node ports, external IPs and load balancer IPs.
     pub external: String,
     /// Checks a load balancer's source ranges.
     pub firewall: String,
@@ -113,16 +119,7 @@ pub(crate) fn endpoint_number(port_name: &str, protocol: Protocol, endpoint: &st
 }
 
 pub(crate) fn hash(parts: &[&str]) -> String {
-    let mut hasher = Sha256::new();
-    parts.iter().for_each(|part| hasher.update(part.as_bytes()));
-    base32_prefix(&hasher.finalize())
-}
-
-/// RFC 4648 base32 of the first 80 bits: exactly [`HASH_LEN`] characters, so padding never arises.
-fn base32_prefix(digest: &[u8]) -> String {
-    const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
-    let bits = digest.iter().take(HASH_LEN * 5 / 8).fold(0u128, |bits, byte| (bits << 8) | u128::from(*byte));
-    (0..HASH_LEN).rev().map(|i| char::from(ALPHABET[((bits >> (i * 5)) & 31) as usize])).collect()
+    data_encoding::BASE32.encode(&Sha256::digest(parts.concat())[..HASH_BYTES])
 }
 
 #[cfg(test)]
@@ -130,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chain_names_are_the_ones_people_know() {
+    fn chain_names_match_upstream() {
         let check = |name: &str, protocol, expected: &str| {
             assert_eq!(ServiceChains::new(name, protocol).cluster, expected);
         };

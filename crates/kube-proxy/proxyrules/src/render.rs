@@ -19,11 +19,11 @@ use crate::rules::Table;
 use crate::service::ServicePort;
 use crate::topology::ResolvedPort;
 
-/// Lines for the chains that all Services share, and the chains of this Service alone.
+/// The rules of one Service: its lines in the chains that all Services share, and its own chains.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Fragments {
     pub nat_services: String,
-    /// In the compact layout: the bucket of the cluster IP, and lines for it.
+    /// In the compact layout, the number of the cluster IP's bucket chain, and this Service's rules in it.
     pub bucket: Option<(u8, String)>,
     pub nat_node_ports: String,
     pub filter_services: String,
@@ -32,7 +32,7 @@ pub(crate) struct Fragments {
     pub filter_external: String,
     pub filter_node_ports: String,
     pub filter_firewall: String,
-    /// Names and bodies, all in the nat table.
+    /// The name and body of each chain that belongs to this Service. All are in the nat table.
     pub chains: Vec<(String, String)>,
 }
 
@@ -110,53 +110,41 @@ impl<'a> Port<'a> {
         if self.service.external_local { &self.chains.local } else { &self.chains.cluster }
     }
 
-    /// Returns the comment and the target for traffic that has no endpoint under its policy. If other nodes have
-    /// endpoints, it is dropped instead of rejected, so that a client or load balancer tries there.
-    fn refusal(&self) -> (String, &'static str) {
-        if self.has_any {
-            (format!("{} has no local endpoints", self.name), "DROP")
-        } else {
-            (format!("{} has no endpoints", self.name), "REJECT")
-        }
+    /// If other nodes have endpoints, traffic is dropped instead of rejected, so that a client or load balancer tries
+    /// there.
+    fn refusal_target(&self) -> &'static str {
+        if self.has_any { "DROP" } else { "REJECT" }
     }
 
-    fn health_check(&self, node_port: u16, out: &mut Fragments) {
-        if node_port == 0 {
-            return;
+    /// Appends the rule for traffic that `matches` and has no endpoint under its policy.
+    fn refuse(&self, body: &mut String, chain: &str, matches: &str) {
+        let endpoints = if self.has_any { "local endpoints" } else { "endpoints" };
+        let comment = format!("{} has no {endpoints}", self.name);
+        commented(body, chain, &comment, format_args!("{matches} -j {}", self.refusal_target()));
+    }
+
+    fn health_check(&self, port: u16, out: &mut Fragments) {
+        if port != 0 {
+            let (body, comment) = (&mut out.filter_node_ports, format!("{} health check node port", self.name));
+            commented(body, NODE_PORTS, &comment, format_args!("-m tcp -p tcp --dport {port} -j ACCEPT"));
         }
-        line(
-            &mut out.filter_node_ports,
-            format_args!(
-                "-A {NODE_PORTS} -m comment --comment \"{} health check node port\" -m tcp -p tcp --dport {} -j ACCEPT",
-                self.name, node_port
-            ),
-        );
     }
 
     fn cluster_ip(&self, out: &mut Fragments) {
         let destination = self.destination(self.service.cluster_ip);
-        if self.has_internal && self.compact {
-            let (bucket, lines) = out.bucket.get_or_insert((buckets::of(self.service.cluster_ip), String::new()));
-            line(lines, format_args!("-A {} {destination} -j {}", buckets::chain(*bucket), self.internal_chain()));
+        if self.compact {
+            let (bucket, target) = if self.has_internal {
+                (&mut out.bucket, self.internal_chain())
+            } else {
+                (&mut out.filter_bucket, self.refusal_target())
+            };
+            let (bucket, lines) = bucket.get_or_insert((buckets::of(self.service.cluster_ip), String::new()));
+            line(lines, format_args!("-A {} {destination} -j {target}", buckets::chain(*bucket)));
         } else if self.has_internal {
-            let chain = self.internal_chain();
-            line(
-                &mut out.nat_services,
-                format_args!(
-                    "-A {SERVICES} -m comment --comment \"{} cluster IP\" {destination} -j {chain}",
-                    self.name
-                ),
-            );
-        } else if self.compact {
-            let (bucket, lines) =
-                out.filter_bucket.get_or_insert((buckets::of(self.service.cluster_ip), String::new()));
-            line(lines, format_args!("-A {} {destination} -j {}", buckets::chain(*bucket), self.refusal().1));
+            let (comment, chain) = (format!("{} cluster IP", self.name), self.internal_chain());
+            commented(&mut out.nat_services, SERVICES, &comment, format_args!("{destination} -j {chain}"));
         } else {
-            let (comment, target) = self.refusal();
-            line(
-                &mut out.filter_services,
-                format_args!("-A {SERVICES} -m comment --comment \"{comment}\" {destination} -j {target}"),
-            );
+            self.refuse(&mut out.filter_services, SERVICES, &destination);
         }
     }
 
@@ -173,10 +161,7 @@ impl<'a> Port<'a> {
             if self.source_ranges_apply {
                 let comment = format!("{} traffic not accepted by {chain}", self.name);
                 let destination = self.destination(*ip);
-                line(
-                    &mut out.filter_firewall,
-                    format_args!("-A {PROXY_FIREWALL} -m comment --comment \"{comment}\" {destination} -j DROP"),
-                );
+                commented(&mut out.filter_firewall, PROXY_FIREWALL, &comment, format_args!("{destination} -j DROP"));
             }
         }
         if self.source_ranges_apply {
@@ -187,29 +172,19 @@ impl<'a> Port<'a> {
     fn external_address(&self, ip: IpAddr, what: &str, chain: &str, out: &mut Fragments) {
         let destination = self.destination(ip);
         if self.has_any {
-            line(
-                &mut out.nat_services,
-                format_args!("-A {SERVICES} -m comment --comment \"{} {what}\" {destination} -j {chain}", self.name),
-            );
+            let comment = format!("{} {what}", self.name);
+            commented(&mut out.nat_services, SERVICES, &comment, format_args!("{destination} -j {chain}"));
         }
         if !self.has_external {
-            let (comment, target) = self.refusal();
-            line(
-                &mut out.filter_external,
-                format_args!("-A {EXTERNAL_SERVICES} -m comment --comment \"{comment}\" {destination} -j {target}"),
-            );
+            self.refuse(&mut out.filter_external, EXTERNAL_SERVICES, &destination);
         }
     }
 
     fn firewall_body(&self) -> String {
         let (chain, external) = (&self.chains.firewall, &self.chains.external);
-        let mut body = String::new();
+        let (mut body, comment) = (String::new(), format!("{} loadbalancer IP", self.name));
         for source in self.service.allowed_sources(&self.config.node_ips).unwrap_or_default() {
-            let name = &self.name;
-            line(
-                &mut body,
-                format_args!("-A {chain} -m comment --comment \"{name} loadbalancer IP\" -s {source} -j {external}"),
-            );
+            commented(&mut body, chain, &comment, format_args!("-s {source} -j {external}"));
         }
         let rest = format!("other traffic to {} will be dropped by {PROXY_FIREWALL}", self.name);
         line(&mut body, format_args!("-A {chain} -m comment --comment \"{rest}\""));
@@ -224,23 +199,12 @@ impl<'a> Port<'a> {
         let protocol = self.service.protocol.as_lower();
         let matches = format!("-m {protocol} -p {protocol} --dport {port}");
         if self.has_any {
-            line(
-                &mut out.nat_node_ports,
-                format_args!(
-                    "-A {NODE_PORTS} -m comment --comment {} {matches} -j {}",
-                    self.name, self.chains.external
-                ),
-            );
+            let (body, name, chain) = (&mut out.nat_node_ports, &self.name, &self.chains.external);
+            line(body, format_args!("-A {NODE_PORTS} -m comment --comment {name} {matches} -j {chain}"));
         }
         if !self.has_external {
-            let (comment, target) = self.refusal();
-            line(
-                &mut out.filter_external,
-                format_args!(
-                    "-A {EXTERNAL_SERVICES} -m comment --comment \"{comment}\" \
-                     -m addrtype --dst-type LOCAL {matches} -j {target}"
-                ),
-            );
+            let matches = format!("-m addrtype --dst-type LOCAL {matches}");
+            self.refuse(&mut out.filter_external, EXTERNAL_SERVICES, &matches);
         }
     }
 
@@ -252,7 +216,7 @@ impl<'a> Port<'a> {
         let mut body = String::new();
         let mut rule = |comment: &str, rest: &str| {
             let comment = format!("{comment} for {name} external destinations");
-            line(&mut body, format_args!("-A {chain} -m comment --comment \"{comment}\" {rest}"));
+            commented(&mut body, chain, &comment, format_args!("{rest}"));
         };
         if self.service.external_local {
             if let Some(local) = self.config.local_detector.if_local() {
@@ -285,11 +249,8 @@ impl<'a> Port<'a> {
     fn masquerade(&self, chain: &str, body: &mut String) {
         let Some(matches) = self.config.if_masqueraded() else { return };
         let destination = self.destination(self.service.cluster_ip);
-        let name = &self.name;
-        line(
-            body,
-            format_args!("-A {chain} -m comment --comment \"{name} cluster IP\" {destination}{matches} -j {MARK_MASQ}"),
-        );
+        let comment = format!("{} cluster IP", self.name);
+        commented(body, chain, &comment, format_args!("{destination}{matches} -j {MARK_MASQ}"));
     }
 
     /// Picks each endpoint with a probability of one over the number that are left, which makes all equally likely.
@@ -329,19 +290,19 @@ impl<'a> Port<'a> {
             Some(_) => format!("-m recent --name {chain} --set "),
             None => String::new(),
         };
-        line(
-            &mut body,
-            format_args!(
-                "-A {chain} -m comment --comment {name} {remember}-m {protocol} -p {protocol} \
-                 -j DNAT --to-destination {address}"
-            ),
-        );
+        let dnat = format_args!("-m {protocol} -p {protocol} -j DNAT --to-destination {address}");
+        line(&mut body, format_args!("-A {chain} -m comment --comment {name} {remember}{dnat}"));
         out.chains.push((chain, body));
     }
 }
 
 fn line(body: &mut String, rule: std::fmt::Arguments<'_>) {
     let _ = writeln!(body, "{rule}");
+}
+
+/// Appends a rule with a quoted comment, followed by its matches and target in `rest`.
+fn commented(body: &mut String, chain: &str, comment: &str, rest: std::fmt::Arguments<'_>) {
+    line(body, format_args!("-A {chain} -m comment --comment \"{comment}\" {rest}"));
 }
 
 fn probability(one_in: usize) -> String {

@@ -61,7 +61,7 @@ impl RuleSet {
         self.chains.iter().filter(|((of, _), _)| *of == table).map(|(_, body)| body.lines().count()).sum()
     }
 
-    /// The whole set, as text.
+    /// Returns the `iptables-restore` input for all chains.
     pub fn to_text(&self) -> String {
         let mut change = Change::default();
         self.chains.iter().for_each(|((table, chain), body)| change.write(*table, chain, body));
@@ -97,7 +97,7 @@ impl<'a> Change<'a> {
         self.tables.entry(table).or_default().deleted.insert(chain);
     }
 
-    /// A line for a chain that is not ours, such as a jump from FORWARD.
+    /// Adds a line for a chain that kube-proxy does not own, such as a jump from FORWARD.
     pub fn line(&mut self, table: Table, line: String) {
         self.tables.entry(table).or_default().extra.push(line);
     }
@@ -110,7 +110,7 @@ impl<'a> Change<'a> {
             let _ = writeln!(text, "*{}", table.as_str());
             let least = if self.whole { MANY_CHAINS } else { MANY_CHANGED_CHAINS };
             let many = change.written.len() + change.deleted.len() >= least;
-            let written = if many { change.in_order_of_jumps() } else { change.by_name().collect() };
+            let written = if many { change.in_jump_order() } else { change.by_name().collect() };
             change.declare(&written, many, &mut text);
             written.iter().for_each(|(_, body)| text.push_str(body));
             for chain in &change.deleted {
@@ -129,7 +129,7 @@ impl<'a> TableChange<'a> {
 
     /// Returns the chains in depth-first order of their jumps. On every later change, the kernel validates the rules in
     /// that order, which takes a third less time if they are laid out in memory the same way.
-    fn in_order_of_jumps(&self) -> Vec<(&'a str, &'a str)> {
+    fn in_jump_order(&self) -> Vec<(&'a str, &'a str)> {
         let mut left: HashMap<&str, &str> = self.by_name().collect();
         let mut stack: Vec<&str> = self.written.keys().copied().collect();
         stack.sort_by_key(|chain| !is_service_chain(chain));

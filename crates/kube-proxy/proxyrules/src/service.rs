@@ -18,7 +18,7 @@ pub struct ServicePort {
     pub protocol: Protocol,
     pub cluster_ip: IpAddr,
     pub port: u16,
-    /// 0 when there is none.
+    /// The node port, or 0 if there is none.
     pub node_port: u16,
     pub external_ips: Vec<IpAddr>,
     /// Ingress addresses that are delivered to the node as they are (`ipMode: VIP`).
@@ -28,7 +28,7 @@ pub struct ServicePort {
     pub affinity_seconds: Option<i32>,
     pub internal_local: bool,
     pub external_local: bool,
-    /// 0 when there is none.
+    /// The `healthCheckNodePort`, or 0 if there is none.
     pub health_check_node_port: u16,
 }
 
@@ -61,17 +61,27 @@ impl ServicePort {
 pub(crate) fn ports_of(service: &Service, family: Family) -> Vec<ServicePort> {
     let Some(spec) = &service.spec else { return Vec::new() };
     let Some(cluster_ip) = cluster_ip(spec, family) else { return Vec::new() };
-    let key = ServiceKey::new(
-        service.metadata.namespace.as_deref().unwrap_or_default(),
-        service.metadata.name.as_deref().unwrap_or_default(),
-    );
-    let shared = Shared::new(service, spec, family);
-    spec.ports
-        .iter()
-        .flatten()
-        .take(crate::bounds::ports_of_service(service))
-        .filter_map(|port| shared.port(&key, cluster_ip, port))
-        .collect()
+    let key = ServiceKey::of(service);
+    let external_ips = ips(spec.external_ips.iter().flatten(), family);
+    let accessible = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer")) || !external_ips.is_empty();
+    let (load_balancer_ips, source_ranges) = (load_balancer_ips(service, family), source_ranges(spec, family));
+    let port = |port: &ApiPort| {
+        Some(ServicePort {
+            name: ServicePortName { service: key.clone(), port: port.name.clone().unwrap_or_default() },
+            protocol: Protocol::parse(port.protocol.as_deref())?,
+            cluster_ip,
+            port: u16::try_from(port.port).ok()?,
+            node_port: port_number(port.node_port),
+            external_ips: external_ips.clone(),
+            load_balancer_ips: load_balancer_ips.clone(),
+            source_ranges: source_ranges.clone(),
+            affinity_seconds: affinity_seconds(spec),
+            internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
+            external_local: accessible && spec.external_traffic_policy.as_deref() == Some("Local"),
+            health_check_node_port: health_check_node_port(spec),
+        })
+    };
+    spec.ports.iter().flatten().take(crate::bounds::ports_of_service(service)).filter_map(port).collect()
 }
 
 /// Returns the Service's `healthCheckNodePort`, or 0 if it needs no health check server.
@@ -87,51 +97,6 @@ fn cluster_ip(spec: &ServiceSpec, family: Family) -> Option<IpAddr> {
     }
     let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     listed.filter_map(|ip| ip.parse::<IpAddr>().ok()).find(|ip| family.holds(*ip))
-}
-
-/// The fields that all ports of a Service share.
-struct Shared {
-    external_ips: Vec<IpAddr>,
-    load_balancer_ips: Vec<IpAddr>,
-    source_ranges: Vec<IpNet>,
-    affinity_seconds: Option<i32>,
-    internal_local: bool,
-    external_local: bool,
-    health_check_node_port: u16,
-}
-
-impl Shared {
-    fn new(service: &Service, spec: &ServiceSpec, family: Family) -> Self {
-        let external_ips = ips(spec.external_ips.iter().flatten(), family);
-        let kind = spec.type_.as_deref().unwrap_or("ClusterIP");
-        let accessible = matches!(kind, "NodePort" | "LoadBalancer") || !external_ips.is_empty();
-        Self {
-            external_ips,
-            load_balancer_ips: load_balancer_ips(service, family),
-            source_ranges: source_ranges(spec, family),
-            affinity_seconds: affinity_seconds(spec),
-            internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
-            external_local: accessible && spec.external_traffic_policy.as_deref() == Some("Local"),
-            health_check_node_port: health_check_node_port(spec),
-        }
-    }
-
-    fn port(&self, key: &ServiceKey, cluster_ip: IpAddr, port: &ApiPort) -> Option<ServicePort> {
-        Some(ServicePort {
-            name: ServicePortName { service: key.clone(), port: port.name.clone().unwrap_or_default() },
-            protocol: Protocol::parse(port.protocol.as_deref())?,
-            cluster_ip,
-            port: u16::try_from(port.port).ok()?,
-            node_port: port_number(port.node_port),
-            external_ips: self.external_ips.clone(),
-            load_balancer_ips: self.load_balancer_ips.clone(),
-            source_ranges: self.source_ranges.clone(),
-            affinity_seconds: self.affinity_seconds,
-            internal_local: self.internal_local,
-            external_local: self.external_local,
-            health_check_node_port: self.health_check_node_port,
-        })
-    }
 }
 
 fn port_number(port: Option<i32>) -> u16 {

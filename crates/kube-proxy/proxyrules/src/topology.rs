@@ -7,9 +7,9 @@ use crate::service::ServicePort;
 /// The endpoints of a service port, by traffic policy.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Categorized<'a> {
-    /// For policies of `Cluster`.
+    /// The endpoints for the traffic policy `Cluster`.
     pub cluster: Vec<&'a Endpoint>,
-    /// For policies of `Local`.
+    /// The endpoints for the traffic policy `Local`.
     pub local: Vec<&'a Endpoint>,
     /// The union of both lists, which are the endpoints that need a chain.
     pub reachable: Vec<&'a Endpoint>,

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use crate::error::Error;
 use crate::format::{BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, Header, IS_BUCKET, LEAF, Meta, PAGE_BYTES};
 
-/// No tree that fits on a disk is deeper.
+/// A deeper tree would not fit on any disk, so it is treated as corruption.
 const MAX_DEPTH: usize = 32;
 
 #[derive(Debug, Clone)]

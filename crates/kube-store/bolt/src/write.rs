@@ -51,7 +51,7 @@ pub struct Bucket {
 #[derive(Debug)]
 struct Page {
     id: u64,
-    /// How many pages of the file it takes.
+    /// Its size in pages, including overflow pages.
     span: u64,
     content: Content,
 }
@@ -96,7 +96,7 @@ impl Writer {
         self.end() * PAGE_BYTES as u64
     }
 
-    /// The number that the next page gets.
+    /// Returns the ID of the next page to be planned.
     fn end(&self) -> u64 {
         self.pages.last().map_or(FIRST_PAGE, |page| page.id + page.span)
     }
@@ -115,7 +115,7 @@ impl Writer {
         let leaves = if entries.count() == 0 {
             vec![(0..0, HEADER_BYTES)]
         } else {
-            parts(0..entries.count(), LEAF_BYTES, bytes)
+            split_into_pages(0..entries.count(), LEAF_BYTES, bytes)
         };
         for (range, bytes) in leaves {
             self.plan(bytes, Content::Entries { bucket, range });
@@ -123,7 +123,7 @@ impl Writer {
         while self.pages.len() - level > 1 {
             let children = level..self.pages.len();
             level = self.pages.len();
-            for (range, bytes) in parts(children, PAGE_BYTES, |n| self.first_key(n).len()) {
+            for (range, bytes) in split_into_pages(children, PAGE_BYTES, |n| self.first_key(n).len()) {
                 self.plan(bytes, Content::Children(range));
             }
         }
@@ -139,7 +139,7 @@ impl Writer {
     }
 
     /// Encodes the meta pages and the freelist.
-    fn begin(&self) -> Vec<u8> {
+    fn first_pages(&self) -> Vec<u8> {
         let root = self.pages.last().expect("the buckets' page is always there").id;
         let meta = |transaction| Meta { page_bytes: PAGE_BYTES as u32, root, free: 2, pages: self.end(), transaction };
         let mut begin = [meta(0).page(), meta(1).page()].concat();
@@ -182,7 +182,7 @@ impl Iterator for Writer {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let piece = match self.next {
-            0 => Some(self.begin()),
+            0 => Some(self.first_pages()),
             n => self.pages.get(n - 1).map(|page| self.render(page)),
         };
         self.next += 1;
@@ -192,7 +192,7 @@ impl Iterator for Writer {
 
 /// Splits items into pages of up to `limit` bytes, and returns each range with its size. A page takes at least two
 /// items, even if they exceed the limit.
-fn parts(all: Range<usize>, limit: usize, bytes: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
+fn split_into_pages(all: Range<usize>, limit: usize, bytes: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
     let mut parts: Vec<(Range<usize>, usize)> = Vec::new();
     for n in all {
         let more = ELEMENT_BYTES + bytes(n);
@@ -218,23 +218,23 @@ impl Elements {
     }
 
     /// Returns the offset from the next element to its key.
-    fn distance(&self) -> u32 {
-        small(self.count * ELEMENT_BYTES - self.elements.len() + self.data.len())
+    fn key_offset(&self) -> u32 {
+        to_u32(self.count * ELEMENT_BYTES - self.elements.len() + self.data.len())
     }
 
     fn entry(&mut self, kind: u32, key: &[u8], put_value: impl FnOnce(&mut Vec<u8>)) {
-        let at = self.distance();
+        let at = self.key_offset();
         self.data.extend_from_slice(key);
         let begin = self.data.len();
         put_value(&mut self.data);
-        for word in [kind, at, small(key.len()), small(self.data.len() - begin)] {
+        for word in [kind, at, to_u32(key.len()), to_u32(self.data.len() - begin)] {
             self.elements.put_u32_le(word);
         }
     }
 
     fn child(&mut self, key: &[u8], id: u64) {
-        self.elements.put_u32_le(self.distance());
-        self.elements.put_u32_le(small(key.len()));
+        self.elements.put_u32_le(self.key_offset());
+        self.elements.put_u32_le(to_u32(key.len()));
         self.elements.put_u64_le(id);
         self.data.extend_from_slice(key);
     }
@@ -243,7 +243,7 @@ impl Elements {
         let length = page.span as usize * PAGE_BYTES;
         let mut out = Vec::with_capacity(length);
         let count = u16::try_from(self.count).expect("pages are far smaller");
-        Header { id: page.id, kind, count, overflow: small(page.span as usize - 1) }.put(&mut out);
+        Header { id: page.id, kind, count, overflow: to_u32(page.span as usize - 1) }.put(&mut out);
         out.extend_from_slice(&self.elements);
         out.extend_from_slice(&self.data);
         assert!(out.len() <= length, "planned by the same lengths");
@@ -252,7 +252,7 @@ impl Elements {
     }
 }
 
-fn small(bytes: usize) -> u32 {
+fn to_u32(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("an entry is far smaller than 4 GiB")
 }
 
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn trees_of_every_depth_come_back() {
+    fn trees_of_every_depth_round_trip() {
         for count in [0, 1, 2, 1_000, 200_000] {
             check((0..count).map(|n: u32| (n.to_be_bytes().to_vec(), vec![7; n as usize % 90])).collect());
         }

@@ -27,13 +27,13 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::kv::Event;
-use crate::record::{Head as _, StoredEvent};
+use crate::record::{HasFields as _, StoredEvent};
 
 /// The most events that one read scans, which limits how long it holds the store's lock.
 const MAX_SCANNED: usize = 16_384;
 /// The size of the compacted transactions that are kept for watchers that are about to read them.
 const KEPT_BYTES: usize = 16 << 20;
-/// The same limit for events that were written before the previous compaction, which watchers have had time to read.
+/// Replaces [`KEPT_BYTES`] if all compacted events predate the previous compaction, so watchers had time to read them.
 const KEPT_OLD_BYTES: usize = 256 << 10;
 /// The memory that an event uses in addition to its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
@@ -83,7 +83,7 @@ impl<E> Events<E> {
 
 impl Events<StoredEvent> {
     fn revision(&self) -> i64 {
-        self.events()[0].kv.head().mod_revision
+        self.events()[0].kv.fields().mod_revision
     }
 
     fn bytes(&self) -> usize {
@@ -113,7 +113,7 @@ impl Transaction {
 #[derive(Debug, Default)]
 pub struct History {
     transactions: VecDeque<Events<StoredEvent>>,
-    /// The last of `transactions`, uncompressed.
+    /// Uncompressed copies of the newest `transactions`.
     recent: VecDeque<Transaction>,
     recent_bytes: usize,
     compacted: i64,
@@ -125,7 +125,7 @@ pub struct History {
     newest_at_compaction: i64,
 }
 
-/// The result of one read of the history.
+/// The result of [`History::read`].
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Matching events, whole transactions only.
@@ -140,7 +140,7 @@ pub struct Batch {
 
 /// Consecutive transactions, for watchers that catch up together.
 #[derive(Debug, Default)]
-pub struct Part {
+pub struct HistoryPart {
     pub transactions: Vec<Transaction>,
     /// The first revision of the next part.
     pub next: i64,
@@ -175,8 +175,8 @@ impl History {
     /// deleted between the last compaction and `at`, inclusive. They are sorted, which makes index lookups cheaper.
     pub(crate) fn compact(&mut self, at: i64) -> Vec<Bytes> {
         assert!(at >= self.compacted, "compaction only goes forward");
-        let (from, gone, passed) = (self.position(self.compacted), self.position(at), self.position(at + 1));
-        let versions = self.transactions.range(from..passed).flat_map(Events::events).map(|event| event.kv.head());
+        let (from, gone, end) = (self.position(self.compacted), self.position(at), self.position(at + 1));
+        let versions = self.transactions.range(from..end).flat_map(Events::events).map(|event| event.kv.fields());
         // The first version of a key replaces nothing.
         let keys: HashSet<&Bytes> = versions.filter(|kv| kv.version != 1).map(|kv| kv.key).collect();
         let mut list = Vec::from_iter(keys.into_iter().cloned());
@@ -185,17 +185,17 @@ impl History {
         self.compacted = at;
         let newest = self.transactions.back().map_or(at, Events::revision);
         let is_old = at <= std::mem::replace(&mut self.newest_at_compaction, newest);
-        self.keep(if is_old { KEPT_OLD_BYTES } else { KEPT_BYTES });
+        self.limit_compacted_bytes(if is_old { KEPT_OLD_BYTES } else { KEPT_BYTES });
         list
     }
 
     /// Drops all compacted transactions after a load from a checkpoint, where they are incomplete and have no watchers.
-    pub(crate) fn forget_compacted(&mut self) {
-        self.keep(0);
+    pub(crate) fn drop_compacted(&mut self) {
+        self.limit_compacted_bytes(0);
         self.oldest = self.compacted;
     }
 
-    fn keep(&mut self, bytes: usize) {
+    fn limit_compacted_bytes(&mut self, bytes: usize) {
         while self.kept_bytes > bytes
             && let Some(gone) = self.transactions.pop_front()
         {
@@ -233,11 +233,6 @@ impl History {
         self.transactions.partition_point(|t| t.revision() < revision)
     }
 
-    /// The transactions from `revision` on. A compressing store returns only the newest; use [`History::part`] there.
-    pub fn since(&self, revision: i64) -> impl Iterator<Item = &Transaction> {
-        self.recent.range(self.recent.partition_point(|t| t.revision() < revision)..)
-    }
-
     /// Returns the transactions from `revision` on, each with its uncompressed copy if there is one.
     fn stored(&self, revision: i64) -> impl Iterator<Item = (&Events<StoredEvent>, Option<&Transaction>)> {
         let older = self.transactions.len() - self.recent.len();
@@ -247,18 +242,8 @@ impl History {
 
     /// Reads whole transactions for one watcher, until it reaches a limit, the end or `MAX_SCANNED`. A watcher that
     /// is only slightly behind is not affected by a compaction since it was admitted.
-    pub fn read(&self, revisions: Range<i64>, filter: &Filter, limits: Limits) -> Result<Batch, Error> {
-        self.read_with(revisions, filter, limits, true)
-    }
-
-    /// Like [`History::read`]. Without `prev_kv`, previous versions may be left out instead of being decompressed.
-    pub fn read_with(
-        &self,
-        revisions: Range<i64>,
-        filter: &Filter,
-        limits: Limits,
-        prev_kv: bool,
-    ) -> Result<Batch, Error> {
+    /// Without `prev_kv`, previous versions may be left out instead of being decompressed.
+    pub fn read(&self, revisions: Range<i64>, filter: &Filter, limits: Limits, prev_kv: bool) -> Result<Batch, Error> {
         self.check(revisions.start, self.oldest)?;
         let mut batch = Batch { next: revisions.start, ..Batch::default() };
         let mut bytes = 0;
@@ -267,15 +252,15 @@ impl History {
                 return Ok(batch);
             }
             batch.scanned += transaction.events().len();
-            let matching = || transaction.events().iter().filter(|event| filter.matches_version(event.kv.head()));
+            let matching = || transaction.events().iter().filter(|event| filter.matches(event.kv.fields()));
             bytes += matching().map(StoredEvent::bytes).sum::<usize>();
             if bytes > limits.bytes && !batch.events.is_empty() {
                 return Ok(batch);
             }
             match recent {
-                Some(recent) => {
-                    batch.events.extend(recent.events().iter().filter(|event| filter.matches(event)).cloned())
-                }
+                Some(recent) => batch
+                    .events
+                    .extend(recent.events().iter().filter(|event| filter.matches(event.kv.fields())).cloned()),
                 None if prev_kv => batch.events.extend(matching().map(StoredEvent::load)),
                 None => batch.events.extend(matching().map(|event| Event { kv: event.kv.load(), prev: None })),
             }
@@ -285,19 +270,12 @@ impl History {
         Ok(batch)
     }
 
-    /// Returns the transactions from `from` on, until they hold at least `events` events.
-    pub fn part(&self, from: i64, events: usize) -> Result<Part, Error> {
-        self.load_part(from, events, StoredEvent::load)
-    }
-
-    /// Like [`History::part`], for a caller that reads only keys and revisions. Nothing is decompressed.
-    pub fn part_keys(&self, from: i64, events: usize) -> Result<Part, Error> {
-        self.load_part(from, events, |event| Event { kv: event.kv.load_key(), prev: None })
-    }
-
-    fn load_part(&self, from: i64, events: usize, load: fn(&StoredEvent) -> Event) -> Result<Part, Error> {
+    /// Returns the transactions from `from` on, until they hold at least `events` events. Only keys and revisions are
+    /// reliable, because nothing is decompressed.
+    pub fn part_keys(&self, from: i64, events: usize) -> Result<HistoryPart, Error> {
+        let load = |event: &StoredEvent| Event { kv: event.kv.load_key(), prev: None };
         self.check(from, self.oldest)?;
-        let mut part = Part { next: from, ..Part::default() };
+        let mut part = HistoryPart { next: from, ..HistoryPart::default() };
         let mut taken = 0;
         for (transaction, recent) in self.stored(from) {
             if taken >= events {
@@ -316,6 +294,17 @@ impl History {
 mod tests {
     use super::*;
     use crate::kv::KeyValue;
+    use crate::record::Record;
+
+    #[test]
+    fn only_the_newest_transactions_are_kept_uncompressed() {
+        let mut history = History::default();
+        for mod_revision in 2..10 {
+            let kv = Record::new(KeyValue { mod_revision, ..KeyValue::default() }, None);
+            history.push(vec![StoredEvent { kv, prev: None }], 3 * EVENT_OVERHEAD_BYTES);
+        }
+        assert_eq!(Vec::from_iter(history.recent.iter().map(Transaction::revision)), [7, 8, 9]);
+    }
 
     /// Every write keeps one in memory until it is compacted.
     #[test]

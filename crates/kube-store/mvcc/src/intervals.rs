@@ -4,7 +4,7 @@
 //! # Worked example
 //!
 //! ```text
-//!               [c, d)                 furthest end below: h
+//!               [c, d)                 greatest end in the subtree: h
 //!              /      \
 //!        [a, h)        [e, f)
 //! ```
@@ -37,7 +37,7 @@ struct Node<Id> {
     ids: BTreeSet<Id>,
     priority: u64,
     /// The greatest end in this subtree.
-    furthest: End,
+    max_end: End,
     left: Link<Id>,
     right: Link<Id>,
 }
@@ -88,9 +88,9 @@ impl<Id: Ord> Intervals<Id> {
             node.ids.insert(id);
             return;
         }
-        let (furthest, priority, ids) = (span.end.clone(), self.draw(), BTreeSet::from([id]));
+        let (max_end, priority, ids) = (span.end.clone(), self.next_priority(), BTreeSet::from([id]));
         let (left, right) = split(self.root.take(), &span);
-        let node = Node { span, ids, priority, furthest, left: None, right: None };
+        let node = Node { span, ids, priority, max_end, left: None, right: None };
         self.root = merge(merge(left, Some(Box::new(node))), right);
     }
 
@@ -99,21 +99,21 @@ impl<Id: Ord> Intervals<Id> {
         let Some(node) = find(&mut self.root, &span) else { return };
         node.ids.remove(id);
         if node.ids.is_empty() {
-            cut(&mut self.root, &span);
+            remove_node(&mut self.root, &span);
         }
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Id> {
-        Walk { waiting: self.root.as_deref().into_iter().collect(), key: None }.flatten()
+        TreeIter { waiting: self.root.as_deref().into_iter().collect(), key: None }.flatten()
     }
 
     /// Returns the watchers whose ranges contain the key, in no particular order.
     pub fn watching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Id> {
-        Walk { waiting: self.root.as_deref().into_iter().collect(), key: Some(key) }.flatten()
+        TreeIter { waiting: self.root.as_deref().into_iter().collect(), key: Some(key) }.flatten()
     }
 
     /// SplitMix64.
-    fn draw(&mut self) -> u64 {
+    fn next_priority(&mut self) -> u64 {
         self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.rng_state ^ self.rng_state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -122,9 +122,9 @@ impl<Id: Ord> Intervals<Id> {
 }
 
 impl<Id> Node<Id> {
-    fn update_furthest(&mut self) {
-        let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.furthest);
-        self.furthest = below.chain([&self.span.end]).max().expect("one at least").clone();
+    fn update_max_end(&mut self) {
+        let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.max_end);
+        self.max_end = below.chain([&self.span.end]).max().expect("one at least").clone();
     }
 }
 
@@ -145,12 +145,12 @@ fn split<Id>(link: Link<Id>, span: &Span) -> (Link<Id>, Link<Id>) {
     if node.span < *span {
         let (left, right) = split(node.right.take(), span);
         node.right = left;
-        node.update_furthest();
+        node.update_max_end();
         (Some(node), right)
     } else {
         let (left, right) = split(node.left.take(), span);
         node.left = right;
-        node.update_furthest();
+        node.update_max_end();
         (left, Some(node))
     }
 }
@@ -161,37 +161,37 @@ fn merge<Id>(left: Link<Id>, right: Link<Id>) -> Link<Id> {
         (None, one) | (one, None) => one,
         (Some(mut left), Some(right)) if left.priority < right.priority => {
             left.right = merge(left.right.take(), Some(right));
-            left.update_furthest();
+            left.update_max_end();
             Some(left)
         }
         (left, Some(mut right)) => {
             right.left = merge(left, right.left.take());
-            right.update_furthest();
+            right.update_max_end();
             Some(right)
         }
     }
 }
 
-fn cut<Id>(link: &mut Link<Id>, span: &Span) {
+fn remove_node<Id>(link: &mut Link<Id>, span: &Span) {
     let Some(node) = link else { return };
     match span.cmp(&node.span) {
-        Ordering::Less => cut(&mut node.left, span),
-        Ordering::Greater => cut(&mut node.right, span),
+        Ordering::Less => remove_node(&mut node.left, span),
+        Ordering::Greater => remove_node(&mut node.right, span),
         Ordering::Equal => {
             *link = merge(node.left.take(), node.right.take());
             return;
         }
     }
-    node.update_furthest();
+    node.update_max_end();
 }
 
 /// Iterates over the nodes that contain `key`, or over all nodes.
-struct Walk<'a, Id> {
+struct TreeIter<'a, Id> {
     waiting: Vec<&'a Node<Id>>,
     key: Option<&'a [u8]>,
 }
 
-impl<'a, Id> Iterator for Walk<'a, Id> {
+impl<'a, Id> Iterator for TreeIter<'a, Id> {
     type Item = &'a BTreeSet<Id>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -200,7 +200,7 @@ impl<'a, Id> Iterator for Walk<'a, Id> {
                 self.waiting.extend([&node.left, &node.right].into_iter().flatten().map(|node| &**node));
                 return Some(&node.ids);
             };
-            if !node.furthest.is_past(key) {
+            if !node.max_end.is_past(key) {
                 continue;
             }
             self.waiting.extend(node.left.as_deref());
@@ -242,9 +242,9 @@ mod tests {
         let mut ends = vec![&node.span.end];
         for below in [&node.left, &node.right].into_iter().flatten() {
             assert!(node.priority <= below.priority);
-            ends.push(&below.furthest);
+            ends.push(&below.max_end);
         }
-        assert_eq!(Some(&&node.furthest), ends.iter().max());
+        assert_eq!(Some(&&node.max_end), ends.iter().max());
         1 + depth(&node.left).max(depth(&node.right))
     }
 

@@ -26,39 +26,31 @@
 //! compact(11): the index is empty and the key forgotten
 //! ```
 
-use std::sync::Arc;
-
-use crate::kv::{KeyValue, Revision};
-use crate::record::Head;
+use crate::kv::Revision;
+use crate::record::{HasFields as _, Record};
 
 /// The uncompacted versions of one key, oldest first. The store removes an index that a compaction has emptied.
-#[derive(Debug)]
-pub struct KeyIndex<R = Arc<KeyValue>> {
-    versions: Versions<R>,
-}
-
-impl Default for KeyIndex {
-    fn default() -> Self {
-        Self::empty()
-    }
+#[derive(Debug, Default)]
+pub struct KeyIndex {
+    versions: Versions,
 }
 
 #[derive(Debug)]
-enum Versions<R> {
-    One(Version<R>),
-    Many(Vec<Version<R>>),
+enum Versions {
+    One(Version),
+    Many(Vec<Version>),
 }
 
 /// A version and its sub revision. Its main revision is the `mod_revision` of `kv`.
 #[derive(Debug)]
-struct Version<R> {
+struct Version {
     sub: i64,
-    kv: R,
+    kv: Record,
 }
 
-impl<R: Head> Version<R> {
+impl Version {
     fn main(&self) -> i64 {
-        self.kv.head().mod_revision
+        self.kv.fields().mod_revision
     }
 
     fn revision(&self) -> Revision {
@@ -66,22 +58,22 @@ impl<R: Head> Version<R> {
     }
 }
 
-impl<R> Default for Versions<R> {
-    fn default() -> Versions<R> {
+impl Default for Versions {
+    fn default() -> Versions {
         Versions::Many(Vec::new())
     }
 }
 
-impl<R> Versions<R> {
-    fn list(&self) -> &[Version<R>] {
+impl Versions {
+    fn list(&self) -> &[Version] {
         match self {
             Versions::One(version) => std::slice::from_ref(version),
             Versions::Many(versions) => versions,
         }
     }
 
-    /// Changes the versions as a list.
-    fn change(&mut self, change: impl FnOnce(&mut Vec<Version<R>>)) {
+    /// Passes the versions to `change` as a `Vec`, and stores a single remaining version inline again.
+    fn change(&mut self, change: impl FnOnce(&mut Vec<Version>)) {
         let mut list = match std::mem::take(self) {
             Versions::One(version) => vec![version],
             Versions::Many(versions) => versions,
@@ -97,19 +89,14 @@ impl<R> Versions<R> {
     }
 }
 
-impl<R: Head> KeyIndex<R> {
-    pub(crate) fn empty() -> Self {
-        Self { versions: Versions::default() }
-    }
-
-    /// Appends a version: a put continues the open generation or begins one; a tombstone ends
-    /// the open one.
-    pub fn push(&mut self, revision: Revision, kv: R) {
+impl KeyIndex {
+    /// Appends a version, which must be newer than all others.
+    pub fn push(&mut self, revision: Revision, kv: Record) {
         assert!(
             self.last().is_none_or(|last| last.revision() < revision),
             "a version must be newer than all before it"
         );
-        assert_eq!(revision.main, kv.head().mod_revision, "a version is written under its own revision");
+        assert_eq!(revision.main, kv.fields().mod_revision, "a version is written under its own revision");
         let version = Version { sub: revision.sub, kv };
         match self.versions.list() {
             // Store the first version inline, without allocating a list.
@@ -118,7 +105,7 @@ impl<R: Head> KeyIndex<R> {
         }
     }
 
-    fn last(&self) -> Option<&Version<R>> {
+    fn last(&self) -> Option<&Version> {
         self.versions.list().last()
     }
 
@@ -128,33 +115,33 @@ impl<R: Head> KeyIndex<R> {
     }
 
     /// Returns the current version, unless the key is deleted.
-    pub fn current(&self) -> Option<&R> {
-        self.last().map(|v| &v.kv).filter(|kv| !kv.head().is_tombstone())
+    pub fn current(&self) -> Option<&Record> {
+        self.last().map(|v| &v.kv).filter(|kv| !kv.fields().is_tombstone())
     }
 
     /// Returns the version that was current at the main revision `at`.
-    pub fn get(&self, at: i64) -> Option<&R> {
+    pub fn get(&self, at: i64) -> Option<&Record> {
         let versions = self.versions.list();
         let next = versions.partition_point(|v| v.main() <= at);
         let found = &versions[next.checked_sub(1)?];
-        (!found.kv.head().is_tombstone()).then_some(&found.kv)
+        (!found.kv.fields().is_tombstone()).then_some(&found.kv)
     }
 
     /// Removes the versions that no read or watch at or after `at` needs, and passes them to `dropped`.
-    pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, R)) {
+    pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, Record)) {
         let versions = self.versions.list();
         let not_newer = versions.partition_point(|v| v.main() <= at);
         let Some(kept) = not_newer.checked_sub(1) else {
             return;
         };
-        let watchable = |v: &Version<R>| v.kv.head().is_tombstone() && v.main() == at;
-        let goes = versions[kept].kv.head().is_tombstone() && !watchable(&versions[kept]);
-        let passed = kept + usize::from(goes);
-        if passed == 0 {
+        let watchable = |v: &Version| v.kv.fields().is_tombstone() && v.main() == at;
+        let is_dropped = versions[kept].kv.fields().is_tombstone() && !watchable(&versions[kept]);
+        let end = kept + usize::from(is_dropped);
+        if end == 0 {
             return;
         }
         self.versions.change(|list| {
-            for v in list.extract_if(..passed, |v| !watchable(v)) {
+            for v in list.extract_if(..end, |v| !watchable(v)) {
                 dropped(v.revision(), v.kv);
             }
             list.shrink_to_fit();
@@ -166,7 +153,7 @@ impl<R: Head> KeyIndex<R> {
     }
 
     /// Every version, oldest first.
-    pub fn versions(&self) -> impl Iterator<Item = (Revision, &R)> {
+    pub fn versions(&self) -> impl Iterator<Item = (Revision, &Record)> {
         self.versions.list().iter().map(|v| (v.revision(), &v.kv))
     }
 }
@@ -174,6 +161,7 @@ impl<R: Head> KeyIndex<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv::KeyValue;
     use bytes::Bytes;
 
     /// The worked example above.
@@ -181,20 +169,20 @@ mod tests {
         let mut index = KeyIndex::default();
         for (main, version) in [(2, 1), (4, 2), (6, 0), (8, 1), (10, 0)] {
             let kv = KeyValue { key: Bytes::from_static(b"k"), mod_revision: main, version, ..KeyValue::default() };
-            index.push(Revision { main, sub: 0 }, Arc::new(kv));
+            index.push(Revision { main, sub: 0 }, Record::new(kv, None));
         }
         index
     }
 
     fn shape(index: &KeyIndex) -> Vec<Vec<i64>> {
-        let generations = index.versions.list().split_inclusive(|v| v.kv.is_tombstone());
+        let generations = index.versions.list().split_inclusive(|v| v.kv.fields().is_tombstone());
         generations.map(|g| g.iter().map(Version::main).collect()).collect()
     }
 
     #[test]
     fn reads_between_generations() {
         let index = example();
-        let found = |at| index.get(at).map(|kv| kv.mod_revision);
+        let found = |at| index.get(at).map(|kv| kv.fields().mod_revision);
         let expected = [None, Some(2), Some(2), Some(4), Some(4), None, None, Some(8)];
         for (at, expected) in (1..).zip(expected) {
             assert_eq!(found(at), expected, "at {at}");

@@ -10,7 +10,7 @@
 //! at 0 s    grant 7 for 10 s, put k with it     Leases { 7: 10 s, {k} }    Expiry { 7: 10 s }
 //! at 6 s    7 is kept alive                     as before                  Expiry { 7: 16 s }
 //! at 8 s    another member becomes leader       as before                  Expiry { 7: 18 s }, its own
-//! at 18 s   7 has run out: revoked by the log   Leases { }, k is deleted   Expiry { }
+//! at 18 s   7 expires, revoked via the log      Leases { }, k is deleted   Expiry { }
 //! ```
 //!
 //! A put without the lease, or with another one, detaches the key. A revocation deletes the keys that are attached at
@@ -22,11 +22,11 @@ use bytes::Bytes;
 
 use crate::error::Error;
 
-/// etcd's bound: about 285 years.
+/// etcd's limit, which is about 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 /// The size that a lease counts against the quota, without its keys.
 pub const LEASE_BYTES: usize = 300;
-/// Leases with fewer keys, such as those of locks, expire on time after a leader change.
+/// After a leader change, only leases with at least this many keys are staggered. Those of locks expire on time.
 const MIN_STAGGERED_KEYS: usize = 100;
 const STAGGERED_KEYS_PER_MS: u64 = 4;
 
@@ -36,7 +36,6 @@ pub struct Lease {
     pub keys: BTreeSet<Bytes>,
 }
 
-/// The leases that exist, with their keys.
 #[derive(Debug, Default)]
 pub struct Leases {
     by_id: BTreeMap<i64, Lease>,
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_run_out_in_order_and_renewal_moves_them() {
+    fn leases_expire_in_order_and_renewal_postpones_them() {
         let mut leases = Leases::default();
         leases.grant(1, 5).expect("a new lease");
         leases.grant(2, 3).expect("a new lease");

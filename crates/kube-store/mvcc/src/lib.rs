@@ -62,8 +62,7 @@ mod watch;
 
 pub use error::Error;
 pub use filter::Filter;
-pub use history::{Batch, History, Limits, Part, Transaction};
-pub use key_index::KeyIndex;
+pub use history::{Batch, History, HistoryPart, Limits, Transaction};
 pub use kv::{Event, KeyRange, KeyValue, Revision};
 pub use lease::{Expiry, LEASE_BYTES, Lease, Leases};
 pub use range::{Bounds, Order, Range, RangeResult, Selection, Target};

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::kv::{KeyRange, KeyValue};
-use crate::record::{Fields, Head, Record};
+use crate::record::{Fields, HasFields, Record};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
@@ -34,11 +34,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    fn any(&self) -> bool {
-        *self != Bounds::default()
-    }
-
-    fn admit(&self, kv: Fields<'_>) -> bool {
+    fn contain(&self, kv: Fields<'_>) -> bool {
         let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
         within(kv.mod_revision, self.min_mod, self.max_mod)
             && within(kv.create_revision, self.min_create, self.max_create)
@@ -78,32 +74,8 @@ impl Range {
     /// Returns how many versions must be collected before sorting and limiting. One more than the limit shows whether
     /// there are more.
     pub(crate) fn fetch_limit(&self) -> usize {
-        let all = self.limit == 0 || self.order != Order::None || self.bounds.any();
+        let all = self.limit == 0 || self.order != Order::None || self.bounds != Bounds::default();
         if all { usize::MAX } else { self.limit + 1 }
-    }
-
-    /// Applies bounds, order and limit to what was collected.
-    pub(crate) fn finish(&self, records: Vec<Record>, found: Found) -> RangeResult {
-        match self.target {
-            Target::Value => self.select(records.iter().map(Record::load).collect(), found, Arc::clone),
-            _ if self.keys_only => self.select(records, found, Record::load_key),
-            _ => self.select(records, found, Record::load),
-        }
-    }
-
-    fn select<R: Head>(&self, mut kvs: Vec<R>, found: Found, load: fn(&R) -> Arc<KeyValue>) -> RangeResult {
-        kvs.retain(|kv| self.bounds.admit(kv.head()));
-        match self.effective_order() {
-            Order::None => {}
-            Order::Ascend => kvs.sort_by(|a, b| self.compare(a.head(), b.head())),
-            Order::Descend => kvs.sort_by(|a, b| self.compare(b.head(), a.head())),
-        }
-        let more = self.limit > 0 && kvs.len() > self.limit;
-        if more {
-            kvs.truncate(self.limit);
-        }
-        let kvs = kvs.iter().map(load).collect();
-        RangeResult { kvs, more, keys_only: self.keys_only, count: found.count, revision: found.revision }
     }
 
     /// Returns the sort that is needed, given that keys are collected in ascending order. As in etcd, a target other
@@ -133,20 +105,35 @@ impl Range {
 pub struct Selection<'a> {
     pub(crate) range: &'a Range,
     pub(crate) records: Vec<Record>,
-    pub(crate) found: Found,
+    pub(crate) count: usize,
+    pub(crate) revision: i64,
 }
 
 impl Selection<'_> {
-    /// Completes the request. This needs no access to the store.
-    pub fn load(self) -> RangeResult {
-        self.range.finish(self.records, self.found)
+    /// Applies the request's bounds, order and limit, and decompresses the result. This needs no access to the store.
+    pub fn load(mut self) -> RangeResult {
+        let records = std::mem::take(&mut self.records);
+        match self.range.target {
+            Target::Value => self.finish(records.iter().map(Record::load).collect(), Arc::clone),
+            _ if self.range.keys_only => self.finish(records, Record::load_key),
+            _ => self.finish(records, Record::load),
+        }
     }
-}
 
-#[derive(Debug)]
-pub(crate) struct Found {
-    pub count: usize,
-    pub revision: i64,
+    fn finish<R: HasFields>(&self, mut kvs: Vec<R>, load: fn(&R) -> Arc<KeyValue>) -> RangeResult {
+        let Selection { range, count, revision, .. } = *self;
+        kvs.retain(|kv| range.bounds.contain(kv.fields()));
+        match range.effective_order() {
+            Order::None => {}
+            Order::Ascend => kvs.sort_by(|a, b| range.compare(a.fields(), b.fields())),
+            Order::Descend => kvs.sort_by(|a, b| range.compare(b.fields(), a.fields())),
+        }
+        let more = range.limit > 0 && kvs.len() > range.limit;
+        if more {
+            kvs.truncate(range.limit);
+        }
+        RangeResult { kvs: kvs.iter().map(load).collect(), more, keys_only: range.keys_only, count, revision }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -24,10 +24,10 @@ enum Form {
 
 #[derive(Debug)]
 struct LargeVersion {
-    /// Its value is empty.
-    head: KeyValue,
+    /// The key, revisions and lease. The value is stored as `base` and `splice`.
+    without_value: KeyValue,
     base: Base,
-    /// `None` if the value is the base.
+    /// The difference from `base`, or `None` if the value equals it.
     splice: Option<Splice>,
 }
 
@@ -103,23 +103,23 @@ impl<'a> Fields<'a> {
 }
 
 /// Gives access to the key, revisions and lease of a version.
-pub trait Head {
-    fn head(&self) -> Fields<'_>;
+pub trait HasFields {
+    fn fields(&self) -> Fields<'_>;
 }
 
-impl Head for Arc<KeyValue> {
+impl HasFields for Arc<KeyValue> {
     #[inline]
-    fn head(&self) -> Fields<'_> {
+    fn fields(&self) -> Fields<'_> {
         Fields::of(self)
     }
 }
 
-impl Head for Record {
+impl HasFields for Record {
     #[inline]
-    fn head(&self) -> Fields<'_> {
+    fn fields(&self) -> Fields<'_> {
         match &self.0 {
             Form::Plain(kv) => Fields::of(kv),
-            Form::Large(large) => Fields::of(&large.head),
+            Form::Large(large) => Fields::of(&large.without_value),
             Form::Packed(packed) => {
                 let PackedVersion { create_revision, mod_revision, version, lease, .. } = **packed;
                 Fields { key: &packed.key, value: &[], create_revision, mod_revision, version, lease }
@@ -144,7 +144,7 @@ fn compress(packer: &mut Packer, kv: &KeyValue, value: &[u8]) -> Option<Record> 
     Some(Record(Form::Packed(Arc::new(packed))))
 }
 
-/// Prepares records for [`Store::from_records`](crate::Store::from_records). Each thread can have its own.
+/// Prepares records for [`Store::restore_records`](crate::Store::restore_records). Each thread can have its own.
 #[derive(Debug, Default)]
 pub struct Compressor(Packer);
 
@@ -175,16 +175,17 @@ impl Record {
     }
 
     fn large(kv: &KeyValue, base: Base, splice: Option<Splice>) -> Self {
-        let head = KeyValue { key: kv.key.clone(), value: Bytes::new(), ..*kv };
-        Self(Form::Large(Arc::new(LargeVersion { head, base, splice })))
+        let without_value = KeyValue { key: kv.key.clone(), value: Bytes::new(), ..*kv };
+        Self(Form::Large(Arc::new(LargeVersion { without_value, base, splice })))
     }
 
-    /// Replaces the key with an equal one that other versions share, unless this record is shared itself.
+    /// Replaces the key with `shared`, an equal one, so that all versions of a key use one allocation. A record that
+    /// has other references stays unchanged.
     pub(crate) fn sharing_key(mut self, shared: Bytes) -> Self {
         let own = match &mut self.0 {
             Form::Plain(kv) => Arc::get_mut(kv).map(|kv| &mut kv.key),
             Form::Packed(packed) => Arc::get_mut(packed).map(|packed| &mut packed.key),
-            Form::Large(large) => Arc::get_mut(large).map(|large| &mut large.head.key),
+            Form::Large(large) => Arc::get_mut(large).map(|large| &mut large.without_value.key),
         };
         if let Some(own) = own {
             *own = shared;
@@ -197,7 +198,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.clone(),
             Form::Packed(packed) => packed.with_value(packed.value.unpack().into()),
-            Form::Large(large) => Arc::new(KeyValue { value: large.value(), ..large.head.clone() }),
+            Form::Large(large) => Arc::new(KeyValue { value: large.value(), ..large.without_value.clone() }),
         }
     }
 
@@ -206,7 +207,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.clone(),
             Form::Packed(packed) => packed.with_value(Bytes::new()),
-            Form::Large(large) => Arc::new(large.head.clone()),
+            Form::Large(large) => Arc::new(large.without_value.clone()),
         }
     }
 
@@ -215,12 +216,12 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.bytes(),
             Form::Packed(packed) => packed.key.len() + packed.value.size(),
-            Form::Large(large) => large.head.key.len() + large.size(),
+            Form::Large(large) => large.without_value.key.len() + large.size(),
         }
     }
 }
 
-/// An [`Event`] as the history holds it.
+/// An [`Event`] whose values may be compressed.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredEvent {
     pub kv: Record,

@@ -12,8 +12,8 @@ use crate::key_index::KeyIndex;
 use crate::kv::{KeyRange, KeyValue, Revision};
 use crate::lease::{LEASE_BYTES, Leases};
 use crate::page_counts::PageCounts;
-use crate::range::{Found, Range, RangeResult, Selection};
-use crate::record::{Head as _, Record, StoredEvent};
+use crate::range::{Range, RangeResult, Selection};
+use crate::record::{HasFields as _, Record, StoredEvent};
 
 /// The size of a version in addition to its key and value, for its entries in the index, history and checkpoint.
 const VERSION_OVERHEAD_BYTES: usize = 256;
@@ -58,7 +58,7 @@ pub struct Unsaved {
 
 #[derive(Debug)]
 pub struct Store {
-    index: BTreeMap<Bytes, KeyIndex<Record>>,
+    index: BTreeMap<Bytes, KeyIndex>,
     history: History,
     leases: Leases,
     revision: i64,
@@ -66,7 +66,7 @@ pub struct Store {
     size_bytes: usize,
     live_keys: usize,
     changes: Unsaved,
-    /// The records that compactions have taken out of `changes`. They still count towards the next checkpoint.
+    /// The number of records that compactions removed from `changes`. They still count towards triggering a checkpoint.
     cancelled_changes: usize,
     packer: Option<Packer>,
     page_counts: PageCounts,
@@ -114,12 +114,12 @@ impl Store {
         &self.leases
     }
 
-    /// Bytes of all versions and leases held, as a quota counts them.
+    /// Returns the size of all versions and leases, as the storage quota counts it.
     pub fn size_bytes(&self) -> usize {
         self.size_bytes + self.leases.len() * LEASE_BYTES
     }
 
-    /// How many keys exist now.
+    /// Returns the number of keys that are not deleted.
     pub fn live_keys(&self) -> usize {
         self.live_keys
     }
@@ -136,8 +136,8 @@ impl Store {
         let selection = self.collect(range, self.revision, known);
         if range.limit > 0 && selection.records.len() > range.limit {
             let at = if range.revision > 0 { range.revision } else { self.revision };
-            let last = selection.records[range.limit - 1].head().key;
-            self.page_counts.insert(at, &range.keys, last, selection.found.count - range.limit);
+            let last = selection.records[range.limit - 1].fields().key;
+            self.page_counts.insert(at, &range.keys, last, selection.count - range.limit);
         }
         Ok(selection)
     }
@@ -179,7 +179,7 @@ impl Store {
                 break;
             }
         }
-        Selection { range, records: kvs, found: Found { count: known.unwrap_or(count), revision: newest } }
+        Selection { range, records: kvs, count: known.unwrap_or(count), revision: newest }
     }
 
     /// Returns the current versions of a range, in key order.
@@ -187,26 +187,18 @@ impl Store {
         self.index.range::<[u8], _>(keys.bounds()).filter_map(|(_, key)| key.current())
     }
 
-    fn current_key(&self, key: &[u8]) -> Option<&Record> {
-        self.index.get(key)?.current()
-    }
-
     pub fn put(&mut self, put: Put) -> Result<PutResult, Error> {
-        self.check_put(&put)?;
+        self.check_lease(&put)?;
+        self.check_key_exists(&put)?;
         let mut write = self.write();
         let result = write.put(put);
         write.commit();
         Ok(result)
     }
 
-    /// Checks the lease and then the key. In a transaction, etcd checks them in the opposite order.
-    fn check_put(&self, put: &Put) -> Result<(), Error> {
-        self.check_lease(put)?;
-        self.check_kept(put)
-    }
-
+    /// As in etcd, a transaction checks the key before the lease, and [`Store::put`] the lease before the key.
     pub(crate) fn check_txn_put(&self, put: &Put) -> Result<(), Error> {
-        self.check_kept(put)?;
+        self.check_key_exists(put)?;
         self.check_lease(put)
     }
 
@@ -216,9 +208,13 @@ impl Store {
     }
 
     /// `ignore_value` and `ignore_lease` require that the key exists.
-    fn check_kept(&self, put: &Put) -> Result<(), Error> {
-        let keeps = put.ignore_value || put.ignore_lease;
-        if keeps && self.current_key(&put.key).is_none() { Err(Error::KeyNotFound) } else { Ok(()) }
+    fn check_key_exists(&self, put: &Put) -> Result<(), Error> {
+        let needs_key = put.ignore_value || put.ignore_lease;
+        if needs_key && self.index.get(&put.key).and_then(KeyIndex::current).is_none() {
+            Err(Error::KeyNotFound)
+        } else {
+            Ok(())
+        }
     }
 
     pub fn delete_range(&mut self, delete: &DeleteRange) -> DeleteResult {
@@ -286,7 +282,7 @@ impl Store {
             return;
         };
         index.compact(at, |revision, kv| {
-            self.size_bytes -= charge(&kv);
+            self.size_bytes -= quota_bytes(&kv);
             self.changes.removed.push(revision);
         });
         if index.is_empty() {
@@ -298,8 +294,8 @@ impl Store {
         Write { main: self.revision + 1, events: Vec::new(), store: self }
     }
 
-    /// What changed since the last call, for a checkpoint. Versions that were written and
-    /// compacted in between are in neither list.
+    /// Returns the changes since the last call, for a checkpoint. Versions that were written and compacted in between
+    /// are omitted.
     pub fn take_unsaved(&mut self) -> Unsaved {
         self.cancelled_changes = 0;
         self.changes.removed.sort_unstable();
@@ -316,7 +312,7 @@ impl Store {
         self.changes.written_bytes
     }
 
-    /// Every version held, in the order in which they were written.
+    /// Returns all uncompacted versions of all keys, in revision order.
     pub fn records(&self) -> Vec<(Revision, Arc<KeyValue>)> {
         self.snapshot().iter().map(|(at, record)| (*at, record.load())).collect()
     }
@@ -329,42 +325,22 @@ impl Store {
         records
     }
 
-    /// Rebuilds a store from what [`Store::records`] and [`Store::take_unsaved`] returned.
-    /// Records must come in revision order.
+    /// Fills this empty store with what [`Store::records`] and [`Store::take_unsaved`] returned. Records must come in
+    /// revision order.
     pub fn restore(
-        revision: i64,
-        compacted: i64,
-        leases: impl IntoIterator<Item = (i64, i64)>,
-        records: impl IntoIterator<Item = (Revision, KeyValue)>,
-    ) -> Result<Store, Error> {
-        Store::default().restored(revision, compacted, leases, records)
-    }
-
-    /// Like [`Store::restore`]. The result compresses values if this store does.
-    pub fn restored(
         self,
         revision: i64,
         compacted: i64,
         leases: impl IntoIterator<Item = (i64, i64)>,
         records: impl IntoIterator<Item = (Revision, KeyValue)>,
     ) -> Result<Store, Error> {
-        let mut packer = self.packer;
-        let empty = if packer.is_some() { Store::compressed() } else { Store::default() };
+        let mut packer = self.packer.is_some().then(Packer::default);
         let records = records.into_iter().map(|(at, kv)| (at, Record::new(kv, packer.as_mut())));
-        empty.fill(revision, compacted, leases, records)
+        self.restore_records(revision, compacted, leases, records)
     }
 
-    /// Like [`Store::restore`], for a compressing store whose records are already compressed.
-    pub fn from_records(
-        revision: i64,
-        compacted: i64,
-        leases: impl IntoIterator<Item = (i64, i64)>,
-        records: impl IntoIterator<Item = (Revision, Record)>,
-    ) -> Result<Store, Error> {
-        Store::compressed().fill(revision, compacted, leases, records)
-    }
-
-    fn fill(
+    /// Like [`Store::restore`], for records that a [`Compressor`](crate::Compressor) has prepared.
+    pub fn restore_records(
         self,
         revision: i64,
         compacted: i64,
@@ -384,12 +360,12 @@ impl Store {
                 store.close_transaction(&mut events, 0);
                 store.revision = at.main;
             }
-            let key = Bytes::copy_from_slice(record.head().key);
+            let key = Bytes::copy_from_slice(record.fields().key);
             let (event, before) = store.insert(at, key, |key, _, _| record.sharing_key(key));
             if at.main >= compacted {
                 events.push(event);
-            } else if before.is_some() || event.kv.head().is_tombstone() {
-                compactable.push(event.kv.head().key.clone());
+            } else if before.is_some() || event.kv.fields().is_tombstone() {
+                compactable.push(event.kv.fields().key.clone());
             }
         }
         store.close_transaction(&mut events, 0);
@@ -397,7 +373,7 @@ impl Store {
         if compacted > 0 {
             compactable.iter().for_each(|key| store.compact_key(key, compacted));
             store.compact(compacted)?;
-            store.history.forget_compacted();
+            store.history.drop_compacted();
         }
         Ok(store)
     }
@@ -420,10 +396,10 @@ impl Store {
     ) -> (StoredEvent, Option<Record>) {
         let entry = self.index.entry(key);
         let key = entry.key().clone();
-        let index = entry.or_insert_with(KeyIndex::empty);
+        let index = entry.or_default();
         let prev = index.current().cloned();
         let record = next(key, prev.as_ref(), self.packer.as_mut());
-        let kv = record.head();
+        let kv = record.fields();
         // For a watcher, the previous version is the one from before the whole transaction. A newly created key has
         // none, even if the same transaction deleted it first.
         let seen = match () {
@@ -432,16 +408,16 @@ impl Store {
             () => prev.clone(),
         };
         index.push(at, record.clone());
-        let before = prev.as_ref().map_or(0, |prev| prev.head().lease);
+        let before = prev.as_ref().map_or(0, |prev| prev.fields().lease);
         self.leases.reattach(kv.key, before, kv.lease);
-        self.size_bytes += charge(&record);
+        self.size_bytes += quota_bytes(&record);
         self.live_keys += usize::from(prev.is_none() && !kv.is_tombstone());
         self.live_keys -= usize::from(prev.is_some() && kv.is_tombstone());
         (StoredEvent { kv: record, prev: seen }, prev)
     }
 }
 
-fn cost(kv: &Record) -> usize {
+fn total_bytes(kv: &Record) -> usize {
     kv.bytes() + VERSION_OVERHEAD_BYTES
 }
 
@@ -449,8 +425,8 @@ fn cost(kv: &Record) -> usize {
 ///
 /// Tombstones are free, so that deleting and compacting everything makes room, although the newest tombstones stay
 /// until the next compaction. They are still bounded, because each follows a version that counts until it is compacted.
-fn charge(kv: &Record) -> usize {
-    if kv.head().is_tombstone() { 0 } else { cost(kv) }
+fn quota_bytes(kv: &Record) -> usize {
+    if kv.fields().is_tombstone() { 0 } else { total_bytes(kv) }
 }
 
 /// A write transaction in progress. Its changes enter the index at once, so that its own reads see them, and enter the
@@ -462,7 +438,7 @@ pub(crate) struct Write<'a> {
 }
 
 impl Write<'_> {
-    /// The revision that a read within this transaction reads at.
+    /// Returns the revision that reads within this transaction see.
     pub(crate) fn visible_revision(&self) -> i64 {
         self.main - i64::from(self.events.is_empty())
     }
@@ -475,15 +451,15 @@ impl Write<'_> {
         let main = self.main;
         let Put { key, value, lease, prev_kv, ignore_value, ignore_lease } = put;
         let prev = self.push(key, |key, kept| KeyValue {
-            create_revision: kept.map_or(main, |kv| kv.head().create_revision),
+            create_revision: kept.map_or(main, |kv| kv.fields().create_revision),
             mod_revision: main,
-            version: kept.map_or(1, |kv| kv.head().version + 1),
+            version: kept.map_or(1, |kv| kv.fields().version + 1),
             value: match kept {
                 Some(kv) if ignore_value => kv.load().value.clone(),
                 _ => value,
             },
             lease: match kept {
-                Some(kv) if ignore_lease => kv.head().lease,
+                Some(kv) if ignore_lease => kv.fields().lease,
                 _ => lease,
             },
             key,
@@ -492,14 +468,14 @@ impl Write<'_> {
     }
 
     pub(crate) fn delete_range(&mut self, delete: &DeleteRange) -> DeleteResult {
-        let doomed: Vec<Record> = self.store.current(&delete.keys).cloned().collect();
-        for kv in &doomed {
-            self.delete(kv.head().key.clone());
+        let deleted: Vec<Record> = self.store.current(&delete.keys).cloned().collect();
+        for kv in &deleted {
+            self.delete(kv.fields().key.clone());
         }
         DeleteResult {
-            deleted: doomed.len(),
+            deleted: deleted.len(),
             revision: self.visible_revision(),
-            prev_kvs: if delete.prev_kv { doomed.iter().map(Record::load).collect() } else { Vec::new() },
+            prev_kvs: if delete.prev_kv { deleted.iter().map(Record::load).collect() } else { Vec::new() },
         }
     }
 
@@ -516,7 +492,7 @@ impl Write<'_> {
         let (event, prev) =
             self.store.insert(at, key, |key, prev, packer| Record::after(prev, next(key, prev), packer));
         self.store.changes.written.push((at, event.kv.clone()));
-        self.store.changes.written_bytes += cost(&event.kv);
+        self.store.changes.written_bytes += total_bytes(&event.kv);
         self.events.push(event);
         prev
     }

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::kv::{KeyRange, KeyValue};
 use crate::range::{Range, RangeResult};
-use crate::record::{Fields, Head as _};
+use crate::record::{Fields, HasFields as _};
 use crate::store::{DeleteRange, DeleteResult, Put, PutResult, Store, Write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,8 +76,8 @@ impl Compare {
             };
         }
         match &self.value {
-            Value::Value(_) => found.all(|record| self.holds_for(record.load().head())),
-            _ => found.all(|record| self.holds_for(record.head())),
+            Value::Value(_) => found.all(|record| self.holds_for(record.load().fields())),
+            _ => found.all(|record| self.holds_for(record.fields())),
         }
     }
 
@@ -135,8 +135,8 @@ impl Txn {
     }
 }
 
-/// A transaction with its branches chosen.
-struct Chosen {
+/// A transaction whose comparisons have been evaluated, with only the operations that will run.
+struct ChosenTxn {
     succeeded: bool,
     ops: Vec<ChosenOp>,
 }
@@ -145,21 +145,21 @@ enum ChosenOp {
     Range(Range),
     Put(Put),
     Delete(DeleteRange),
-    Txn(Chosen),
+    Txn(ChosenTxn),
 }
 
-impl Chosen {
-    /// Evaluates every compare against the state as it is now.
-    fn choose(txn: Txn, store: &Store) -> Chosen {
+impl ChosenTxn {
+    /// Evaluates all comparisons, including nested ones, against the current state.
+    fn choose(txn: Txn, store: &Store) -> ChosenTxn {
         let succeeded = txn.compare.iter().all(|c| c.holds(store));
         let ops = if succeeded { txn.success } else { txn.failure };
         let choose = |op| match op {
             Op::Range(range) => ChosenOp::Range(range),
             Op::Put(put) => ChosenOp::Put(put),
             Op::Delete(delete) => ChosenOp::Delete(delete),
-            Op::Txn(txn) => ChosenOp::Txn(Chosen::choose(txn, store)),
+            Op::Txn(txn) => ChosenOp::Txn(ChosenTxn::choose(txn, store)),
         };
-        Chosen { succeeded, ops: ops.into_iter().map(choose).collect() }
+        ChosenTxn { succeeded, ops: ops.into_iter().map(choose).collect() }
     }
 
     /// Fails if any operation would. As in etcd, all puts are checked before the ranges.
@@ -207,7 +207,7 @@ impl Chosen {
 
 impl Store {
     pub fn txn(&mut self, txn: Txn) -> Result<TxnResult, Error> {
-        let chosen = Chosen::choose(txn, self);
+        let chosen = ChosenTxn::choose(txn, self);
         chosen.check(self)?;
         let mut write = self.write();
         let result = chosen.execute(&mut write);
@@ -218,7 +218,7 @@ impl Store {
     /// A transaction that only reads; see [`Txn::is_read_only`].
     pub fn read_txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         assert!(txn.is_read_only(), "a reader may not write");
-        let chosen = Chosen::choose(txn, self);
+        let chosen = ChosenTxn::choose(txn, self);
         chosen.check(self)?;
         chosen.read(self)
     }

@@ -45,27 +45,27 @@ impl<Id: Ord> Registry<Id> {
         self.keys.values().flatten().chain(self.ranges.all())
     }
 
-    /// The watchers of a key.
+    /// Returns the watchers whose key or range matches `key`.
     pub fn watching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Id> {
         self.keys.get(key).into_iter().flatten().chain(self.ranges.watching(key))
     }
 
     /// Returns the watchers that have events in these transactions, each with the range of those revisions.
-    pub fn concerned(&self, transactions: &[Transaction]) -> BTreeMap<Id, Range<i64>>
+    pub fn affected(&self, transactions: &[Transaction]) -> BTreeMap<Id, Range<i64>>
     where
         Id: Clone,
     {
-        let mut concerned: BTreeMap<Id, Range<i64>> = BTreeMap::new();
+        let mut affected: BTreeMap<Id, Range<i64>> = BTreeMap::new();
         for transaction in transactions {
             let (first, end) = (transaction.revision(), transaction.revision() + 1);
             for id in transaction.events().iter().flat_map(|event| self.watching(&event.kv.key)) {
-                match concerned.get_mut(id) {
+                match affected.get_mut(id) {
                     Some(revisions) => revisions.end = end,
-                    None => drop(concerned.insert(id.clone(), first..end)),
+                    None => drop(affected.insert(id.clone(), first..end)),
                 }
             }
         }
-        concerned
+        affected
     }
 }
 

@@ -35,12 +35,13 @@ fn operation(rng: &mut StdRng, newest: i64) -> Op {
 fn observe(store: &mut Store) -> impl PartialEq + use<> {
     let filter = Filter { range: KeyRange::From("/registry/pods/3".into()), no_put: false, no_delete: false };
     let limits = Limits { events: usize::MAX, bytes: usize::MAX };
-    let batch = store.history().read(store.compacted()..i64::MAX, &filter, limits).expect("not compacted");
-    let part = store.history().part(store.compacted(), usize::MAX).expect("not compacted");
-    let all = Vec::from_iter(part.transactions.iter().flat_map(|transaction| transaction.events()).cloned());
+    let batch = store.history().read(store.compacted()..i64::MAX, &filter, limits, true).expect("not compacted");
+    let filter = Filter { range: KeyRange::all(), ..filter };
+    let all = store.history().read(store.compacted()..i64::MAX, &filter, limits, true).expect("not compacted");
+    assert!(all.done);
     let changes = store.take_unsaved();
     let written = Vec::from_iter(changes.written.iter().map(|(at, record)| (*at, record.load())));
-    (batch.events, all, written, changes.removed, changes.written_bytes, store.records(), store.size_bytes())
+    (batch.events, all.events, written, changes.removed, changes.written_bytes, store.records(), store.size_bytes())
 }
 
 #[test]
@@ -59,15 +60,20 @@ fn compression_changes_no_result() {
                 assert_eq!(plain.compact(at), compressed.compact(at));
             }
             if step % 250 == 0 {
-                [plain, compressed] = [plain, compressed].map(|store| {
-                    let records = store.records().into_iter().map(|(at, kv)| (at, KeyValue::clone(&kv)));
-                    let (revision, compacted) = (store.revision(), store.compacted());
-                    store.restored(revision, compacted, [], records).expect("valid records")
-                });
+                [plain, compressed] =
+                    [(plain, Store::default()), (compressed, Store::compressed())].map(|(store, empty)| {
+                        let records = store.records().into_iter().map(|(at, kv)| (at, KeyValue::clone(&kv)));
+                        let (revision, compacted) = (store.revision(), store.compacted());
+                        empty.restore(revision, compacted, [], records).expect("valid records")
+                    });
             }
             assert!(step % 40 != 0 || observe(&mut plain) == observe(&mut compressed), "seed {seed}, step {step}");
         }
-        assert!(compressed.history().since(0).count() < plain.history().since(0).count());
+        let uncompressed_bytes = |store: &Store| {
+            let part = store.history().part_keys(store.compacted(), usize::MAX).expect("not compacted");
+            part.transactions.iter().flat_map(|transaction| transaction.events()).map(mvcc::Event::bytes).sum::<usize>()
+        };
+        assert!(uncompressed_bytes(&compressed) < uncompressed_bytes(&plain));
     }
 }
 

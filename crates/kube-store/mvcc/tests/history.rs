@@ -10,7 +10,7 @@ fn put(store: &mut Store, size: usize) {
 
 fn read(store: &Store, from: i64, bytes: usize) -> Result<Batch, Error> {
     let filter = Filter { range: KeyRange::all(), no_put: false, no_delete: false };
-    store.history().read(from..i64::MAX, &filter, Limits { events: 100, bytes })
+    store.history().read(from..i64::MAX, &filter, Limits { events: 100, bytes }, true)
 }
 
 /// The byte limit includes previous versions, because they are sent with the events.
@@ -53,7 +53,7 @@ fn a_slightly_lagging_watcher_survives_a_compaction() {
     assert_eq!((seen(14, &store), seen(newest - 1, &store)), (Err(compacted(newest)), Ok(newest - 1)));
 
     let records = store.records().into_iter().map(|(at, kv)| (at, (*kv).clone()));
-    let restored = Store::restore(newest, newest, [], records).expect("valid");
+    let restored = Store::default().restore(newest, newest, [], records).expect("valid");
     assert_eq!((seen(newest - 1, &restored), seen(newest, &restored)), (Err(compacted(newest)), Ok(newest)));
 }
 

@@ -198,7 +198,8 @@ fn run(store: &mut Store, model: &mut Model, command: &Command) {
             let leases: Vec<_> = store.leases().iter().map(|(id, l)| (id, l.ttl_seconds)).collect();
             let records = store.records();
             let records = records.into_iter().map(|(at, kv)| (at, (*kv).clone()));
-            *store = Store::restore(store.revision(), store.compacted(), leases, records)
+            *store = Store::default()
+                .restore(store.revision(), store.compacted(), leases, records)
                 .expect("what a store wrote it can read");
         }
     }
@@ -240,7 +241,7 @@ fn watch(store: &Store, model: &Model, from: i64) {
     let mut next = from;
     let limits = Limits { events: 1, bytes: usize::MAX };
     loop {
-        let batch = store.history().read(next..i64::MAX, &filter, limits).expect("uncompacted");
+        let batch = store.history().read(next..i64::MAX, &filter, limits, true).expect("uncompacted");
         seen.extend(batch.events.iter().map(|e| (*e.kv).clone()));
         next = batch.next;
         if batch.done {
@@ -268,11 +269,11 @@ fn watch_together(store: &Store, model: &Model) {
     let expected: Vec<_> = expected.collect();
     let limits = Limits { events: usize::MAX, bytes: usize::MAX };
     while let Some(from) = watchers.iter().map(|(next, ..)| *next).min() {
-        let part = store.history().part(from, 2).expect("uncompacted");
-        for (n, revisions) in registry.concerned(&part.transactions) {
+        let part = store.history().part_keys(from, 2).expect("uncompacted");
+        for (n, revisions) in registry.affected(&part.transactions) {
             let (next, filter, seen) = &mut watchers[n];
             let revisions = revisions.start.max(*next)..revisions.end;
-            let batch = store.history().read(revisions, filter, limits).expect("uncompacted");
+            let batch = store.history().read(revisions, filter, limits, true).expect("uncompacted");
             seen.extend(batch.events.iter().map(|event| (*event.kv).clone()));
         }
         watchers.iter_mut().for_each(|(next, ..)| *next = part.next.max(*next));

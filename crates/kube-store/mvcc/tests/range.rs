@@ -59,9 +59,10 @@ fn prev_kv_is_the_version_before_the_transaction() {
     let answered: Vec<i64> = deleted.prev_kvs.iter().map(|kv| kv.mod_revision).collect();
     assert_eq!(answered, [3, 3], "who deletes is told of what is deleted");
     let told = |key: &str, store: &Store| -> Vec<Option<i64>> {
-        let events = store.history().since(3).flat_map(|transaction| transaction.events().iter());
-        let of_key = events.filter(|event| event.kv.key == key.as_bytes());
-        of_key.map(|event| event.prev.as_ref().map(|prev| prev.mod_revision)).collect()
+        let filter = mvcc::Filter { range: KeyRange::Single(key.to_owned().into()), no_put: false, no_delete: false };
+        let limits = mvcc::Limits { events: usize::MAX, bytes: usize::MAX };
+        let batch = store.history().read(3..i64::MAX, &filter, limits, true).expect("not compacted");
+        batch.events.iter().map(|event| event.prev.as_ref().map(|prev| prev.mod_revision)).collect()
     };
     assert_eq!((told("old", &store), told("new", &store)), (vec![Some(2), Some(2)], vec![None, None]));
     // A newly created key has no previous version.

@@ -39,7 +39,7 @@ pub enum Error {
     Failed,
 }
 
-/// Names the operation and the file of an IO error.
+/// Returns a function that adds the operation and the path to an IO error.
 pub(crate) fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |source| Error::Io { operation, path: path.to_owned(), source }
 }

@@ -44,14 +44,14 @@ fn checksum(salt: u64, len: u32, number: u64, payload: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Makes room for a header in an empty buffer; the payload is appended by the caller.
+/// Clears `buf` and reserves space for the header. The caller appends the payload.
 pub(crate) fn begin(buf: &mut Vec<u8>) {
     buf.clear();
     buf.resize(HEADER_BYTES, 0);
 }
 
 /// Fills in the header of the frame that `buf` holds.
-pub(crate) fn seal(buf: &mut [u8], number: u64, salt: u64) {
+pub(crate) fn fill_header(buf: &mut [u8], number: u64, salt: u64) {
     let (header, payload) = buf.split_at_mut(HEADER_BYTES);
     assert!(payload.len() <= MAX_PAYLOAD_BYTES, "a frame is bounded");
     let len = u32::try_from(payload.len()).expect("bounded above");
@@ -73,7 +73,7 @@ impl Header {
         (len <= MAX_PAYLOAD_BYTES).then_some(Header { len, number, checksum })
     }
 
-    pub fn admits(&self, payload: &[u8], salt: u64) -> bool {
+    pub fn matches(&self, payload: &[u8], salt: u64) -> bool {
         let len = u32::try_from(self.len).expect("parsed from 32 bits");
         payload.len() == self.len && self.checksum == checksum(salt, len, self.number, payload)
     }

@@ -33,7 +33,7 @@ pub(crate) struct Reader {
     offset: usize,
     salt: u64,
     /// The initial size of the file.
-    room: u64,
+    created_bytes: u64,
 }
 
 impl Reader {
@@ -48,14 +48,14 @@ impl Reader {
             let limit = u64::try_from(CHUNK_BYTES).expect("a small constant");
             let read = (&mut file).take(limit).read_to_end(&mut chunk).map_err(io_error("read", &path))?;
             if read == 0 {
-                return Ok(Reader { path, segment, file_bytes, offset: 0, salt: frame::NO_SALT, room: 0 });
+                return Ok(Reader { path, segment, file_bytes, offset: 0, salt: frame::NO_SALT, created_bytes: 0 });
             }
             segment.extend(&chunk);
             chunk.clear();
         }
     }
 
-    /// Where the frames read so far end.
+    /// Returns the payload offset after the last frame that was read.
     pub fn offset(&self) -> usize {
         self.offset
     }
@@ -65,8 +65,8 @@ impl Reader {
     }
 
     /// Returns whether the file is shorter than it was created. A crash cannot cause that, so it is corruption.
-    pub fn is_cut_off(&self) -> bool {
-        self.file_bytes < self.room
+    pub fn is_truncated(&self) -> bool {
+        self.file_bytes < self.created_bytes
     }
 
     /// Passes every record to `visit`. `next` is the expected number of the first frame, and is advanced for each
@@ -96,7 +96,9 @@ impl Reader {
         visit: &mut impl FnMut(Record) -> Result<(), &'static str>,
     ) -> Result<(), &'static str> {
         match record {
-            Record::SegmentHeader { salt, bytes } if self.offset == 0 => (self.salt, self.room) = (salt, bytes),
+            Record::SegmentHeader { salt, bytes } if self.offset == 0 => {
+                (self.salt, self.created_bytes) = (salt, bytes)
+            }
             Record::SegmentHeader { .. } => return Err("unexpected segment header in the middle of the segment"),
             other => return visit(other),
         }
@@ -111,14 +113,14 @@ impl Reader {
     /// Returns a frame's payload, if its checksum matches.
     fn payload(&self, at: usize, header: &Header) -> Option<&[u8]> {
         let payload = self.segment.payload[at + HEADER_BYTES..].get(..header.len)?;
-        header.admits(payload, self.salt).then_some(payload)
+        header.matches(payload, self.salt).then_some(payload)
     }
 
     /// Returns whether a sector at the position of the frame `next` is corrupt. A torn write does not count, because it
     /// leaves a mix of old and new sectors that are all intact.
-    pub fn next_is_damaged(&self, next: u64) -> bool {
+    pub fn next_is_corrupt(&self, next: u64) -> bool {
         let length = self.header(self.offset, next..=next).map_or(0, |header| header.len);
-        self.segment.is_damaged(self.offset, HEADER_BYTES + length)
+        self.segment.is_corrupt(self.offset, HEADER_BYTES + length)
     }
 
     /// Returns whether an intact frame numbered `after` or higher follows anywhere after the frames that were read.
@@ -133,7 +135,7 @@ impl Reader {
 
     /// Returns the used part of the last block.
     pub fn last_block(&self) -> &[u8] {
-        &self.segment.payload[tail::block_begin(self.offset)..self.offset]
+        &self.segment.payload[tail::block_start(self.offset)..self.offset]
     }
 
     pub fn damaged(&self, what: &'static str) -> Error {
@@ -141,8 +143,8 @@ impl Reader {
     }
 }
 
-/// Returns the number of a segment's first batch. A segment is named only once that batch is durable, so its absence is
-/// corruption.
+/// Returns the number of a segment's first batch. A segment gets its final name only once that batch is durable, so its
+/// absence is corruption.
 pub(crate) fn first_batch(path: &Path) -> Result<u64, Error> {
     let mut sector = Vec::new();
     let file = File::open(path).map_err(io_error("open", path))?;

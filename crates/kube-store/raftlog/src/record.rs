@@ -22,9 +22,9 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// The last entry that a durable checkpoint includes.
+/// Identifies a log entry, such as the last one that a checkpoint includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Mark {
+pub struct EntryId {
     pub index: u64,
     pub term: u64,
 }
@@ -34,7 +34,8 @@ pub enum Record {
     /// The caller's bytes that identify the log. They are set once, and repeated in every segment.
     Metadata(Bytes),
     HardState(HardState),
-    Mark(Mark),
+    /// The last entry that a durable checkpoint includes.
+    Checkpointed(EntryId),
     Entry(Entry),
     /// In a segment's header: the index of the last entry before the segment.
     Position(u64),
@@ -66,10 +67,10 @@ impl Record {
                 encode_varint(state.vote, out);
                 encode_varint(state.commit, out);
             }
-            Record::Mark(mark) => {
+            Record::Checkpointed(checkpointed) => {
                 out.put_u8(MARK);
-                encode_varint(mark.index, out);
-                encode_varint(mark.term, out);
+                encode_varint(checkpointed.index, out);
+                encode_varint(checkpointed.term, out);
             }
             Record::Position(index) => {
                 out.put_u8(POSITION);
@@ -91,7 +92,7 @@ impl Record {
         }
     }
 
-    /// Takes one record off a payload whose checksum held; `None` if it is not well-formed.
+    /// Decodes the next record of a payload whose checksum was verified. Returns `None` if it is malformed.
     pub(crate) fn decode(buf: &mut Bytes) -> Option<Record> {
         Some(match buf.try_get_u8().ok()? {
             METADATA => Record::Metadata(get_bytes(buf)?),
@@ -100,7 +101,7 @@ impl Record {
                 vote: decode_varint(buf).ok()?,
                 commit: decode_varint(buf).ok()?,
             }),
-            MARK => Record::Mark(Mark { index: decode_varint(buf).ok()?, term: decode_varint(buf).ok()? }),
+            MARK => Record::Checkpointed(EntryId { index: decode_varint(buf).ok()?, term: decode_varint(buf).ok()? }),
             ENTRY => Record::Entry(Entry {
                 index: decode_varint(buf).ok()?,
                 term: decode_varint(buf).ok()?,
@@ -136,7 +137,7 @@ mod tests {
         let records = [
             Record::Metadata(Bytes::from_static(b"whose")),
             Record::HardState(HardState { term: 3, vote: 1, commit: 9 }),
-            Record::Mark(Mark { index: 7, term: 2 }),
+            Record::Checkpointed(EntryId { index: 7, term: 2 }),
             Record::Position(6),
             Record::SegmentHeader { salt: 5, bytes: 4 },
             Record::Entry(Entry {

@@ -33,7 +33,7 @@ pub fn refill(dir: &Path) -> io::Result<()> {
         if !has_room(dir, KEPT_FREE_BYTES + u64::from(FILE_BYTES)) {
             break;
         }
-        // Never truncated: the WAL may have just taken the file.
+        // Do not truncate the file, because the WAL may have just renamed it and started to use it.
         match allocate(&File::options().append(true).create(true).open(path)?, 0, FILE_BYTES.into()) {
             Err(error) if error.kind() == ErrorKind::Unsupported => break,
             allocated => allocated?,
@@ -44,13 +44,13 @@ pub fn refill(dir: &Path) -> io::Result<()> {
 
 /// Renames a reserved file to `path`, so that no other writer can get its space. Returns false if none is left.
 pub(crate) fn take(dir: &Path, path: &Path) -> bool {
-    spend(dir, |reserved| fs::rename(reserved, path))
+    use_reserved_file(dir, |reserved| fs::rename(reserved, path))
 }
 
 /// Frees a reserved file, and allocates its space to `file`, first around `offset`. Returns false if none is left.
 pub fn transfer(dir: &Path, file: &File, offset: u64) -> bool {
     let wanted = allocated_bytes(file) + u64::from(FILE_BYTES);
-    let is_freed = spend(dir, |reserved| fs::remove_file(reserved));
+    let is_freed = use_reserved_file(dir, |reserved| fs::remove_file(reserved));
     if is_freed {
         // Another writer may get some of the space first. The caller's next write shows whether enough was left.
         fill_holes(file, offset.saturating_sub(WINDOW_BYTES), wanted);
@@ -78,7 +78,7 @@ fn allocated_bytes(file: &File) -> u64 {
     file.metadata().map_or(0, |found| found.blocks() * 512)
 }
 
-fn spend(dir: &Path, action: impl Fn(&Path) -> io::Result<()>) -> bool {
+fn use_reserved_file(dir: &Path, action: impl Fn(&Path) -> io::Result<()>) -> bool {
     let is_spent = files(dir).any(|path| is_allocated(&path) && action(&path).is_ok());
     if is_spent {
         let left_bytes = files(dir).filter(|path| is_allocated(path)).map(|_| FILE_BYTES).sum::<u32>();
@@ -97,7 +97,7 @@ pub fn has_room(path: &Path, bytes: u64) -> bool {
 }
 
 /// Whether the disk is full, and `dir` has neither a reserved file nor a spare segment left.
-pub fn is_used_up(dir: &Path) -> bool {
+pub fn is_exhausted(dir: &Path) -> bool {
     let Ok(disk) = nix::sys::statvfs::statvfs(dir) else { return false };
     // Root may use the blocks that ext4 reserves, except for up to 16 MiB.
     let blocks = if nix::unistd::geteuid().is_root() { disk.blocks_free() } else { disk.blocks_available() };
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_is_handed_over_file_by_file_and_refilled() {
+    fn the_reserve_is_used_file_by_file_and_refilled() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (dir, segment, checkpoint) = (dir.path(), dir.path().join("segment"), dir.path().join("checkpoint"));
         let file = File::create(&checkpoint).expect("writable");

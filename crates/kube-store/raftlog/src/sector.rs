@@ -9,15 +9,15 @@ use bytes::Buf;
 
 /// The smallest unit that any disk writes atomically.
 const SECTOR: usize = 512;
-const CHECK: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 /// The payload bytes per sector.
-pub(crate) const PAYLOAD: usize = SECTOR - CHECK;
+pub(crate) const PAYLOAD: usize = SECTOR - CHECKSUM_BYTES;
 /// CRC-32 of a payload of zeros.
-const OF_ZEROS: u32 = 0x0fbb_6d54;
+const CRC_OF_ZEROS: u32 = 0x0fbb_6d54;
 
 /// Returns a sector's checksum. It is zero for a payload of zeros, so that space that was never written is valid.
-fn check(payload: &[u8]) -> [u8; CHECK] {
-    (crc32fast::hash(payload) ^ OF_ZEROS).to_le_bytes()
+fn checksum_of(payload: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    (crc32fast::hash(payload) ^ CRC_OF_ZEROS).to_le_bytes()
 }
 
 /// Returns the payload capacity of a file of this size.
@@ -31,13 +31,13 @@ pub(crate) fn position(at: usize) -> u64 {
 }
 
 /// Fills `sectors` with `bytes` and their checksums, padded with zeros.
-pub(crate) fn seal(mut bytes: impl Buf, sectors: &mut [u8]) {
+pub(crate) fn encode(mut bytes: impl Buf, sectors: &mut [u8]) {
     for sector in sectors.as_chunks_mut::<SECTOR>().0 {
-        let (payload, mark) = sector.split_at_mut(PAYLOAD);
+        let (payload, checksum) = sector.split_at_mut(PAYLOAD);
         let filled = bytes.remaining().min(PAYLOAD);
         bytes.copy_to_slice(&mut payload[..filled]);
         payload[filled..].fill(0);
-        mark.copy_from_slice(&check(payload));
+        checksum.copy_from_slice(&checksum_of(payload));
     }
     assert!(!bytes.has_remaining(), "the sectors have room for all");
 }
@@ -53,8 +53,8 @@ pub(crate) struct Payload {
 impl Payload {
     pub fn extend(&mut self, sectors: &[u8]) {
         for sector in sectors.as_chunks::<SECTOR>().0 {
-            let (payload, mark) = sector.split_at(PAYLOAD);
-            if *mark != check(payload) {
+            let (payload, checksum) = sector.split_at(PAYLOAD);
+            if *checksum != checksum_of(payload) {
                 self.damaged.push(self.payload.len() / PAYLOAD);
             }
             self.payload.extend_from_slice(payload);
@@ -62,9 +62,9 @@ impl Payload {
     }
 
     /// Returns whether any sector that holds the `length` bytes at `at` is corrupt.
-    pub fn is_damaged(&self, at: usize, length: usize) -> bool {
-        let held = at / PAYLOAD..(at + length).div_ceil(PAYLOAD);
-        self.damaged.iter().any(|sector| held.contains(sector))
+    pub fn is_corrupt(&self, at: usize, length: usize) -> bool {
+        let sectors = at / PAYLOAD..(at + length).div_ceil(PAYLOAD);
+        self.damaged.iter().any(|sector| sectors.contains(sector))
     }
 }
 
@@ -76,21 +76,21 @@ mod tests {
     fn a_change_of_any_byte_is_seen_and_in_its_sector_only() {
         let bytes: Vec<u8> = (0..=250).cycle().take(2 * PAYLOAD + 7).collect();
         let mut sectors = vec![9; 4 * SECTOR];
-        seal(&bytes[..], &mut sectors);
+        encode(&bytes[..], &mut sectors);
         let open = |sectors: &[u8]| {
             let mut opened = Payload::default();
             opened.extend(sectors);
             opened
         };
         let intact = open(&sectors);
-        assert!(intact.payload.starts_with(&bytes) && !intact.is_damaged(0, intact.payload.len()));
+        assert!(intact.payload.starts_with(&bytes) && !intact.is_corrupt(0, intact.payload.len()));
         for at in 0..sectors.len() {
             sectors[at] ^= 4;
             let (changed, begin) = (open(&sectors), at / SECTOR * PAYLOAD);
-            assert!(changed.is_damaged(begin + PAYLOAD - 1, 1) && changed.is_damaged(begin, 1), "{at}");
-            assert!(!changed.is_damaged(0, begin) && !changed.is_damaged(begin + PAYLOAD, 4 * PAYLOAD), "{at}");
+            assert!(changed.is_corrupt(begin + PAYLOAD - 1, 1) && changed.is_corrupt(begin, 1), "{at}");
+            assert!(!changed.is_corrupt(0, begin) && !changed.is_corrupt(begin + PAYLOAD, 4 * PAYLOAD), "{at}");
             sectors[at] ^= 4;
         }
-        assert!(!open(&[0; SECTOR]).is_damaged(0, PAYLOAD), "room that was never written to");
+        assert!(!open(&[0; SECTOR]).is_corrupt(0, PAYLOAD), "room that was never written to");
     }
 }

@@ -56,25 +56,25 @@ pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare:
     for record in head {
         record.encode(&mut buf);
     }
-    frame::seal(&mut buf, batch, frame::NO_SALT);
+    frame::fill_header(&mut buf, batch, frame::NO_SALT);
     let mut tail = Tail::open(spare.to_owned(), salt, 0, &[])?;
     tail.append(&buf)?;
     failpoint!("log-segment-before-rename");
     tail.rename(path(dir, number))?;
-    note_newest(dir, number)?;
+    update_newest_marker(dir, number)?;
     Ok(tail)
 }
 
 /// Makes a segment's name durable, and then updates the marker. The marker is not synced, because an outdated one
 /// causes no error.
-pub(crate) fn note_newest(dir: &Path, number: u64) -> Result<(), Error> {
+pub(crate) fn update_newest_marker(dir: &Path, number: u64) -> Result<(), Error> {
     sync_dir(dir)?;
-    let note = |number: u64| dir.join(format!("{number:016x}{NEWEST_SUFFIX}"));
-    let noted = match numbers(dir, NEWEST_SUFFIX)?.pop() {
-        Some(before) => fs::rename(note(before), note(number)),
-        None => File::create(note(number)).map(drop),
+    let marker = |number: u64| dir.join(format!("{number:016x}{NEWEST_SUFFIX}"));
+    let updated = match numbers(dir, NEWEST_SUFFIX)?.pop() {
+        Some(before) => fs::rename(marker(before), marker(number)),
+        None => File::create(marker(number)).map(drop),
     };
-    noted.map_err(io_error("create", &note(number)))
+    updated.map_err(io_error("create", &marker(number)))
 }
 
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {

@@ -23,14 +23,14 @@ const ZEROS_SUFFIX: &str = "zeros.spare";
 /// The suffix of files that are still being written, and so were never used.
 const TEMPORARY_SUFFIX: &str = "tmp";
 /// The most spare files that are kept. Further obsolete segments are deleted.
-const KEPT: usize = 4;
+const MAX_SPARES: usize = 4;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 #[derive(Debug)]
 pub(crate) struct Spares {
     dir: PathBuf,
     /// The size of each file.
-    room: u64,
+    file_bytes: u64,
     files: Vec<PathBuf>,
     filling: Option<JoinHandle<Result<PathBuf, Error>>>,
 }
@@ -38,24 +38,24 @@ pub(crate) struct Spares {
 impl Spares {
     /// Finds the existing spare files, and removes those that have the wrong size or are incomplete.
     pub fn open(dir: &Path, segment_bytes: u64) -> Result<Spares, Error> {
-        let room = segment_bytes.next_multiple_of(BLOCK);
+        let file_bytes = segment_bytes.next_multiple_of(BLOCK);
         let mut files = Vec::new();
         for entry in fs::read_dir(dir).map_err(io_error("list", dir))? {
             let path = entry.map_err(io_error("list", dir))?.path();
             let spare = path.extension().is_some_and(|suffix| suffix == SUFFIX);
-            if spare && fits(&path, room)? {
+            if spare && fits(&path, file_bytes)? {
                 files.push(path);
             } else if spare || path.extension().is_some_and(|suffix| suffix == TEMPORARY_SUFFIX) {
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
             }
         }
-        Ok(Spares { dir: dir.to_owned(), room, files, filling: None })
+        Ok(Spares { dir: dir.to_owned(), file_bytes, files, filling: None })
     }
 
     /// Starts writing a spare file in the background, if there is none.
     pub fn prepare(&mut self, number: u64) {
         if self.files.is_empty() && self.filling.is_none() {
-            let (dir, bytes) = (self.dir.clone(), self.room);
+            let (dir, bytes) = (self.dir.clone(), self.file_bytes);
             let fill = move || fill(&dir, number, bytes);
             // If no thread can be started, the file is written when it is needed.
             self.filling = thread::Builder::new().name("log-room".to_owned()).spawn(fill).ok();
@@ -75,13 +75,13 @@ impl Spares {
     }
 
     fn fill(&self, number: u64) -> Result<PathBuf, Error> {
-        fill(&self.dir, number, self.room)
+        fill(&self.dir, number, self.file_bytes)
     }
 
     /// Recycles or deletes an obsolete segment.
-    pub fn give(&mut self, segment: &Path) -> Result<(), Error> {
+    pub fn recycle(&mut self, segment: &Path) -> Result<(), Error> {
         let spare = segment.with_extension(SUFFIX);
-        if self.files.len() >= KEPT || self.files.contains(&spare) || !fits(segment, self.room)? {
+        if self.files.len() >= MAX_SPARES || self.files.contains(&spare) || !fits(segment, self.file_bytes)? {
             return fs::remove_file(segment).map_err(io_error("remove", segment));
         }
         fs::rename(segment, &spare).map_err(io_error("rename", segment))?;
@@ -100,26 +100,26 @@ impl Drop for Spares {
 }
 
 /// Returns whether a file can be reused. An oversized batch may have made it larger than a segment.
-fn fits(path: &Path, room: u64) -> Result<bool, Error> {
+fn fits(path: &Path, file_bytes: u64) -> Result<bool, Error> {
     let length = fs::metadata(path).map_err(io_error("stat", path))?.len();
-    Ok((room..=2 * room).contains(&length))
+    Ok((file_bytes..=2 * file_bytes).contains(&length))
 }
 
 /// Writes a file of zeros, and renames it to a spare once it is durable.
 fn fill(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
     let path = dir.join(format!("{number:016x}.{ZEROS_SUFFIX}"));
-    let aside = path.with_extension(TEMPORARY_SUFFIX);
-    let created = File::create(&aside).map_err(io_error("create", &aside));
-    let allocated = match created.and_then(|file| allocate(&file, &aside, bytes)) {
-        Err(Error::Io { source, .. }) if reserve::is_disk_full(&source) && reserve::take(dir, &aside) => Ok(()),
+    let temporary = path.with_extension(TEMPORARY_SUFFIX);
+    let created = File::create(&temporary).map_err(io_error("create", &temporary));
+    let allocated = match created.and_then(|file| allocate(&file, &temporary, bytes)) {
+        Err(Error::Io { source, .. }) if reserve::is_disk_full(&source) && reserve::take(dir, &temporary) => Ok(()),
         allocated => allocated,
     };
     let filled = allocated
-        .and_then(|()| write_zeros(&aside, bytes))
-        .and_then(|()| fs::rename(&aside, &path).map_err(io_error("rename", &aside)));
+        .and_then(|()| write_zeros(&temporary, bytes))
+        .and_then(|()| fs::rename(&temporary, &path).map_err(io_error("rename", &temporary)));
     if filled.is_err() {
         // On a full disk, a partial file would waste the remaining space.
-        let _ = fs::remove_file(&aside);
+        let _ = fs::remove_file(&temporary);
     }
     filled.map(|()| path)
 }
@@ -164,7 +164,7 @@ mod tests {
         // The segment used another spare while its zeros were being written, and is now obsolete.
         let segment = dir.path().join("0000000000000003.wal");
         fs::rename(spares.fill(9).expect("a healthy disk"), &segment).expect("renamable");
-        spares.give(&segment).expect("a healthy disk");
+        spares.recycle(&segment).expect("a healthy disk");
         for number in 4..7 {
             let taken = spares.take(number).expect("a healthy disk");
             fs::rename(&taken, dir.path().join(format!("{number}.wal"))).expect("it is there");

@@ -37,19 +37,27 @@ pub(crate) struct Tail {
     /// The payload offset of the next frame.
     length: usize,
     /// The used part of the block in which the next frame starts.
-    begun: Vec<u8>,
+    partial_block: Vec<u8>,
     blocks: Blocks,
 }
 
 impl Tail {
-    /// Opens a segment whose frames take `length` bytes. `begun` is the used part of their last block.
-    pub fn open(path: PathBuf, salt: u64, length: usize, begun: &[u8]) -> Result<Tail, Error> {
+    /// Opens a segment whose frames take `length` bytes. `partial_block` is the used part of their last block.
+    pub fn open(path: PathBuf, salt: u64, length: usize, partial_block: &[u8]) -> Result<Tail, Error> {
         let (file, direct) = match open_with(&path, OFlag::O_DIRECT) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => (open_with(&path, OFlag::empty()), false),
             opened => (opened, true),
         };
         let file = file.map_err(io_error("open", &path))?;
-        Ok(Tail { path, file, direct, salt, length, begun: begun.to_owned(), blocks: Blocks::default() })
+        Ok(Tail {
+            path,
+            file,
+            direct,
+            salt,
+            length,
+            partial_block: partial_block.to_owned(),
+            blocks: Blocks::default(),
+        })
     }
 
     pub fn path(&self) -> &Path {
@@ -76,18 +84,18 @@ impl Tail {
         self.file.sync_data().map_err(io_error("sync", &self.path))?;
         failpoint!("log-after-sync");
         self.length += frame.len();
-        let rest = self.length - block_begin(self.length);
+        let rest = self.length - block_start(self.length);
         if rest < frame.len() {
-            self.begun.clear();
+            self.partial_block.clear();
         }
-        self.begun.extend_from_slice(&frame[frame.len().saturating_sub(rest)..]);
+        self.partial_block.extend_from_slice(&frame[frame.len().saturating_sub(rest)..]);
         self.blocks.shrink(frame.len());
         Ok(())
     }
 
     fn write(&mut self, frame: &[u8]) -> io::Result<()> {
-        let at = sector::position(block_begin(self.length));
-        let blocks = self.blocks.fill(&self.begun, frame);
+        let at = sector::position(block_start(self.length));
+        let blocks = self.blocks.fill(&self.partial_block, frame);
         match self.file.write_all_at(blocks, at) {
             // Some file systems reject `O_DIRECT` only on a write, or require larger blocks.
             Err(error) if self.direct && error.kind() == io::ErrorKind::InvalidInput => {
@@ -107,7 +115,7 @@ impl Tail {
 }
 
 /// Returns the payload offset of the block that holds the byte at `length`.
-pub(crate) fn block_begin(length: usize) -> usize {
+pub(crate) fn block_start(length: usize) -> usize {
     length - length % BLOCK_PAYLOAD
 }
 
@@ -124,15 +132,15 @@ struct Blocks {
 }
 
 impl Blocks {
-    fn fill(&mut self, begun: &[u8], frame: &[u8]) -> &[u8] {
-        let length = (begun.len() + frame.len()).div_ceil(BLOCK_PAYLOAD) * BLOCK_LEN;
+    fn fill(&mut self, partial_block: &[u8], frame: &[u8]) -> &[u8] {
+        let length = (partial_block.len() + frame.len()).div_ceil(BLOCK_PAYLOAD) * BLOCK_LEN;
         if self.bytes.len() < self.first + length {
             // Allocate a new buffer, because growing this one would copy content that is no longer needed.
             self.bytes = vec![0; length + BLOCK_LEN];
             self.first = self.bytes.as_ptr().align_offset(BLOCK_LEN);
         }
         let blocks = &mut self.bytes[self.first..self.first + length];
-        sector::seal(begun.chain(frame), blocks);
+        sector::encode(partial_block.chain(frame), blocks);
         blocks
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::error::{Error, io_error};
 use crate::frame;
 use crate::reader::{self, End, Reader};
-use crate::record::{Entry, HardState, Mark, Record};
+use crate::record::{Entry, EntryId, HardState, Record};
 use crate::sector;
 use crate::segment::{self, sync_dir};
 use crate::spares::{self, Spares};
@@ -32,12 +32,12 @@ impl Default for Options {
 pub struct Recovered {
     pub metadata: Bytes,
     pub hard_state: HardState,
-    pub mark: Mark,
+    pub checkpointed: EntryId,
     /// The entries after the checkpoint that were not applied yet, without a gap.
     pub entries: Vec<Entry>,
 }
 
-/// A closed or open segment and the last entry written before it.
+/// A segment's number, and the index of the last entry written before it.
 #[derive(Debug)]
 struct Segment {
     number: u64,
@@ -56,7 +56,7 @@ pub struct Wal {
     last_index: u64,
     metadata: Bytes,
     hard_state: HardState,
-    mark: Mark,
+    checkpointed: EntryId,
     buf: Vec<u8>,
     failed: bool,
 }
@@ -67,9 +67,9 @@ impl Wal {
         Ok(dir.is_dir() && !segment::list(dir)?.is_empty())
     }
 
-    /// Creates a log in a directory that has none. It starts after `mark`, which for a restored member is the
+    /// Creates a log in a directory that has none. It starts after `checkpointed`, which for a restored member is the
     /// snapshot's last entry.
-    pub fn create(dir: &Path, metadata: Bytes, mark: Mark, options: Options) -> Result<Wal, Error> {
+    pub fn create(dir: &Path, metadata: Bytes, checkpointed: EntryId, options: Options) -> Result<Wal, Error> {
         fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         assert!(segment::list(dir)?.is_empty(), "a log is created once");
         if let Some(parent) = dir.parent() {
@@ -79,13 +79,13 @@ impl Wal {
         let head = [
             Record::Metadata(metadata.clone()),
             Record::HardState(HardState::default()),
-            Record::Mark(mark),
-            Record::Position(mark.index),
+            Record::Checkpointed(checkpointed),
+            Record::Position(checkpointed.index),
         ];
         let mut spares = Spares::open(dir, options.segment_bytes)?;
         let tail = segment::begin(dir, 0, 0, &head, &spares.take(0)?)?;
         spares.prepare(1);
-        let first = Segment { number: 0, after_index: mark.index };
+        let first = Segment { number: 0, after_index: checkpointed.index };
         Ok(Wal {
             dir: dir.to_owned(),
             options,
@@ -94,10 +94,10 @@ impl Wal {
             spares,
             next_batch: 1,
             appended_bytes: 0,
-            last_index: mark.index,
+            last_index: checkpointed.index,
             metadata,
             hard_state: HardState::default(),
-            mark,
+            checkpointed,
             buf: Vec::new(),
             failed: false,
         })
@@ -105,24 +105,20 @@ impl Wal {
 
     /// Opens a log, and returns its entries after the index `checkpoint`. A torn write at the end is overwritten. Any
     /// other corruption is an error.
-    pub fn open(dir: &Path, checkpoint: u64, options: Options) -> Result<(Wal, Recovered), Error> {
-        Wal::open_applying(dir, checkpoint, options, &mut |_, _| false)
-    }
-
-    /// Like [`Wal::open`], but does not hold a long log in memory. After each full segment, it offers the committed
-    /// entries to `apply` in order, with the metadata. Those that `apply` accepts are left out of the result.
-    pub fn open_applying(
+    /// So that a long log is never in memory as a whole, the committed entries are offered to `apply` after each full
+    /// segment, in order and with the metadata. Those that `apply` accepts are left out of the result.
+    pub fn open(
         dir: &Path,
         checkpoint: u64,
         options: Options,
         apply: &mut dyn FnMut(&Entry, &Bytes) -> bool,
     ) -> Result<(Wal, Recovered), Error> {
         let mut spares = Spares::open(dir, options.segment_bytes)?;
-        let mut replay = Replay::new(checkpoint);
+        let mut replay = Replay { checkpoint, oldest: true, ..Replay::default() };
         let numbers = segment::list(dir)?;
         let mut segments = VecDeque::new();
         for pair in numbers.windows(2) {
-            replay.closed(segment::path(dir, pair[0]), &segment::path(dir, pair[1]))?;
+            replay.read_closed(segment::path(dir, pair[0]), &segment::path(dir, pair[1]))?;
             segments.push_back(Segment { number: pair[0], after_index: replay.after_index });
             let Recovered { entries, hard_state, metadata, .. } = &mut replay.recovered;
             let applied =
@@ -131,16 +127,16 @@ impl Wal {
         }
         let last = *numbers.last().expect("the caller checked that a log exists");
         let path = segment::path(dir, last);
-        let reader = replay.newest(&path)?;
+        let reader = replay.read_newest(&path)?;
         segments.push_back(Segment { number: last, after_index: replay.after_index });
-        let cut = segments[0].after_index.max(replay.recovered.mark.index);
+        let cut = segments[0].after_index.max(replay.recovered.checkpointed.index);
         if cut > checkpoint {
             return Err(Error::Gap { cut, checkpoint });
         }
         let tail = Tail::open(path, reader.salt(), reader.offset(), reader.last_block())?;
         spares::allocate(tail.file(), tail.path(), options.segment_bytes)?;
         // A crash may have happened between creating the segment and updating the marker.
-        segment::note_newest(dir, last)?;
+        segment::update_newest_marker(dir, last)?;
         spares.prepare(last + 1);
         let wal = Wal {
             dir: dir.to_owned(),
@@ -153,7 +149,7 @@ impl Wal {
             last_index: replay.last_index,
             metadata: replay.recovered.metadata.clone(),
             hard_state: replay.recovered.hard_state,
-            mark: replay.recovered.mark,
+            checkpointed: replay.recovered.checkpointed,
             buf: Vec::new(),
             failed: false,
         };
@@ -174,9 +170,9 @@ impl Wal {
             return Err(Error::TooLarge { bytes });
         }
         let written = self.roll_if_full().and_then(|()| {
-            frame::seal(&mut self.buf, self.next_batch, self.tail.salt());
+            frame::fill_header(&mut self.buf, self.next_batch, self.tail.salt());
             for record in records {
-                self.note(record);
+                self.track_record(record);
             }
             self.tail.append(&self.buf)?;
             self.next_batch += 1;
@@ -195,15 +191,15 @@ impl Wal {
         self.appended_bytes
     }
 
-    fn note(&mut self, record: &Record) {
+    fn track_record(&mut self, record: &Record) {
         match record {
             Record::Position(_) | Record::SegmentHeader { .. } => unreachable!("only a segment's head holds them"),
             Record::Metadata(metadata) => self.metadata = metadata.clone(),
             Record::HardState(state) => self.hard_state = *state,
-            Record::Mark(mark) => self.mark = *mark,
+            Record::Checkpointed(checkpointed) => self.checkpointed = *checkpointed,
             Record::Entry(entry) => {
                 assert!(
-                    entry.index <= self.last_index + 1 && entry.index > self.mark.index,
+                    entry.index <= self.last_index + 1 && entry.index > self.checkpointed.index,
                     "entry {} after {} would leave a gap or rewrite a checkpoint",
                     entry.index,
                     self.last_index
@@ -214,8 +210,8 @@ impl Wal {
     }
 
     fn roll_if_full(&mut self) -> Result<(), Error> {
-        let room = sector::capacity(usize::try_from(self.options.segment_bytes).expect("a segment fits memory"));
-        if self.tail.length() + self.buf.len() <= room { Ok(()) } else { self.begin_segment() }
+        let capacity = sector::capacity(usize::try_from(self.options.segment_bytes).expect("a segment fits memory"));
+        if self.tail.length() + self.buf.len() <= capacity { Ok(()) } else { self.begin_segment() }
     }
 
     /// Starts the next segment, whose header makes it readable without the earlier ones.
@@ -224,7 +220,7 @@ impl Wal {
         let head = [
             Record::Metadata(self.metadata.clone()),
             Record::HardState(self.hard_state),
-            Record::Mark(self.mark),
+            Record::Checkpointed(self.checkpointed),
             Record::Position(self.last_index),
         ];
         let spare = self.spares.take(number)?;
@@ -237,16 +233,16 @@ impl Wal {
 
     /// Resets the log to continue after a durable snapshot from the leader. All earlier entries are either in the
     /// snapshot or were never committed.
-    pub fn jump(&mut self, mark: Mark) -> Result<(), Error> {
+    pub fn reset(&mut self, checkpointed: EntryId) -> Result<(), Error> {
         if self.failed {
             return Err(Error::Failed);
         }
-        assert!(mark.index >= self.mark.index, "checkpoints only go forward");
-        self.mark = mark;
-        self.last_index = mark.index;
-        let begun = self.begin_segment().and_then(|()| self.remove_closed());
-        self.failed = begun.is_err();
-        begun
+        assert!(checkpointed.index >= self.checkpointed.index, "checkpoints only go forward");
+        self.checkpointed = checkpointed;
+        self.last_index = checkpointed.index;
+        let partial_block = self.begin_segment().and_then(|()| self.remove_closed());
+        self.failed = partial_block.is_err();
+        partial_block
     }
 
     fn remove_closed(&mut self) -> Result<(), Error> {
@@ -258,20 +254,20 @@ impl Wal {
     }
 
     fn remove_oldest(&mut self) -> Result<(), Error> {
-        self.spares.give(&segment::path(&self.dir, self.segments[0].number))?;
+        self.spares.recycle(&segment::path(&self.dir, self.segments[0].number))?;
         self.segments.pop_front();
         Ok(())
     }
 
-    /// Records that a durable checkpoint holds all entries up to `mark`, and removes the segments that hold no later
-    /// ones. Returns how many it removed.
-    pub fn cut(&mut self, mark: Mark) -> Result<usize, Error> {
-        assert!(mark.index <= self.last_index, "a checkpoint of the future");
-        assert!(mark.index >= self.mark.index, "checkpoints only go forward");
-        self.append(&[Record::Mark(mark)])?;
+    /// Records that a durable checkpoint holds all entries up to `checkpointed`, and removes the segments that hold no
+    /// later ones. Returns how many it removed.
+    pub fn truncate(&mut self, checkpointed: EntryId) -> Result<usize, Error> {
+        assert!(checkpointed.index <= self.last_index, "a checkpoint of the future");
+        assert!(checkpointed.index >= self.checkpointed.index, "checkpoints only go forward");
+        self.append(&[Record::Checkpointed(checkpointed)])?;
         failpoint!("log-cut-before-remove");
         let mut removed = 0;
-        while self.segments.get(1).is_some_and(|next| next.after_index <= mark.index) {
+        while self.segments.get(1).is_some_and(|next| next.after_index <= checkpointed.index) {
             self.remove_oldest()?;
             removed += 1;
         }
@@ -289,6 +285,7 @@ impl Wal {
 const MISMATCH: &str = "checksum mismatch";
 
 /// Accumulates the records of the segments, oldest first.
+#[derive(Default)]
 struct Replay {
     checkpoint: u64,
     next_batch: u64,
@@ -301,28 +298,17 @@ struct Replay {
 }
 
 impl Replay {
-    fn new(checkpoint: u64) -> Replay {
-        Replay {
-            checkpoint,
-            next_batch: 0,
-            last_index: 0,
-            after_index: 0,
-            recovered: Recovered::default(),
-            oldest: true,
-        }
-    }
-
-    /// Reads a closed segment, and checks that the segment `behind` continues it.
-    fn closed(&mut self, path: PathBuf, behind: &Path) -> Result<(), Error> {
+    /// Reads a closed segment, and checks that the segment `next_path` continues it.
+    fn read_closed(&mut self, path: PathBuf, next_path: &Path) -> Result<(), Error> {
         let (reader, _) = self.read(path)?;
         // A segment is closed only after a complete batch, so a missing one is corruption.
-        if self.next_batch == reader::first_batch(behind)? { Ok(()) } else { Err(reader.damaged(MISMATCH)) }
+        if self.next_batch == reader::first_batch(next_path)? { Ok(()) } else { Err(reader.damaged(MISMATCH)) }
     }
 
     /// Reads the newest segment, which may end in a torn write.
-    fn newest(&mut self, path: &Path) -> Result<Reader, Error> {
+    fn read_newest(&mut self, path: &Path) -> Result<Reader, Error> {
         let (reader, end) = self.read(path.to_owned())?;
-        if reader.next_is_damaged(self.next_batch) || reader.frame_follows(self.next_batch) {
+        if reader.next_is_corrupt(self.next_batch) || reader.frame_follows(self.next_batch) {
             return Err(reader.damaged(MISMATCH));
         }
         if end == End::Torn {
@@ -340,11 +326,11 @@ impl Replay {
         let mut next = self.next_batch;
         let end = reader.read(&mut next, |record| self.record(record))?;
         self.next_batch = next;
-        // A segment is named only once its header is durable.
+        // A segment gets its final name only once its header is durable, so a missing header is corruption.
         if reader.offset() == 0 {
             return Err(reader.damaged(MISMATCH));
         }
-        if reader.is_cut_off() {
+        if reader.is_truncated() {
             return Err(reader.damaged("the file is truncated"));
         }
         Ok((reader, end))
@@ -352,13 +338,13 @@ impl Replay {
 
     fn record(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
-            Record::Metadata(metadata) => self.recovered.metadata = own(&metadata),
+            Record::Metadata(metadata) => self.recovered.metadata = detach(&metadata),
             Record::HardState(state) => self.recovered.hard_state = state,
-            Record::Mark(mark) => self.recovered.mark = mark,
+            Record::Checkpointed(checkpointed) => self.recovered.checkpointed = checkpointed,
             Record::SegmentHeader { .. } => unreachable!("the reader keeps it"),
             Record::Position(index) => {
                 let follows = std::mem::take(&mut self.oldest) || index == self.last_index;
-                if !follows && index != self.recovered.mark.index {
+                if !follows && index != self.recovered.checkpointed.index {
                     return Err("its first index does not follow the previous segment");
                 }
                 if !follows {
@@ -384,13 +370,13 @@ impl Replay {
             entries.pop();
         }
         if entry.index > self.checkpoint {
-            entries.push(Entry { context: own(&entry.context), data: own(&entry.data), ..entry });
+            entries.push(Entry { context: detach(&entry.context), data: detach(&entry.data), ..entry });
         }
         Ok(())
     }
 }
 
-/// A copy that does not keep a whole frame alive.
-fn own(bytes: &Bytes) -> Bytes {
+/// Copies a slice of a frame, so that it does not keep the whole frame in memory.
+fn detach(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

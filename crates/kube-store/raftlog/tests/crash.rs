@@ -4,12 +4,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use raftlog::{Entry, Error, HardState, Mark, Options, Record, Wal};
+use raftlog::{Entry, EntryId, Error, HardState, Options, Record, Recovered, Wal};
 
 const SMALL: Options = Options { segment_bytes: 2_000 };
 const NO_ROLL: Options = Options { segment_bytes: 1 << 16 };
 /// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
+
+fn open_wal(dir: &Path, checkpoint: u64, options: Options) -> Result<(Wal, Recovered), Error> {
+    Wal::open(dir, checkpoint, options, &mut |_, _| false)
+}
 
 fn entry(index: u64, term: u64) -> Record {
     Record::Entry(Entry {
@@ -24,7 +28,7 @@ fn entry(index: u64, term: u64) -> Record {
 /// A log of batches of two entries and a hard state each, up to entry `last`.
 fn written(dir: &Path, last: u64, options: Options) -> Wal {
     let metadata = Bytes::from_static(b"member one");
-    let mut wal = Wal::create(dir, metadata, Mark::default(), options).expect("a new log");
+    let mut wal = Wal::create(dir, metadata, EntryId::default(), options).expect("a new log");
     for index in (1..=last).step_by(2) {
         let state = HardState { term: 1, vote: 1, commit: index };
         let batch = [entry(index, 1), entry(index + 1, 1), Record::HardState(state)];
@@ -73,7 +77,7 @@ fn large(index: u64) -> Record {
 
 /// Opens a log and checks which entries it recovers.
 fn check(dir: &Path, checkpoint: u64, options: Options, expected: impl Iterator<Item = u64>) -> Wal {
-    let (wal, recovered) = Wal::open(dir, checkpoint, options).expect("a usable log");
+    let (wal, recovered) = open_wal(dir, checkpoint, options).expect("a usable log");
     let indexes: Vec<u64> = recovered.entries.iter().map(|e| e.index).collect();
     assert_eq!(indexes, expected.collect::<Vec<_>>());
     assert_eq!(recovered.metadata, Bytes::from_static(b"member one"));
@@ -115,7 +119,7 @@ fn check_torn(dir: &Path, old: &[u8], options: Options, checkpoint: u64, last: u
 }
 
 #[test]
-fn a_tail_torn_anywhere_is_cut_and_the_log_goes_on() {
+fn a_torn_write_at_any_offset_is_discarded() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 4, NO_ROLL);
     let old = fs::read(&segments(dir.path())[0]).expect("readable");
@@ -125,7 +129,7 @@ fn a_tail_torn_anywhere_is_cut_and_the_log_goes_on() {
 }
 
 #[test]
-fn a_flipped_byte_anywhere_refuses_and_says_what_to_do() {
+fn a_flipped_byte_at_any_offset_fails_with_advice() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(written(dir.path(), 40, SMALL));
     let paths = segments(dir.path());
@@ -136,7 +140,7 @@ fn a_flipped_byte_anywhere_refuses_and_says_what_to_do() {
             let mut flipped = intact.clone();
             flipped[at] ^= 0x10;
             fs::write(path, &flipped).expect("writable");
-            let error = Wal::open(dir.path(), 0, SMALL).expect_err("damage is refused");
+            let error = open_wal(dir.path(), 0, SMALL).expect_err("damage is refused");
             assert!(matches!(error, Error::Damaged { .. }), "{error} at {at}");
             let text = error.to_string();
             assert!(text.contains("restore") && text.contains(&path.display().to_string()));
@@ -157,7 +161,7 @@ fn a_segment_whose_end_is_missing_is_refused() {
     let end = end(&intact);
     for length in [intact.len() - 1, end, end - 1, 4096, 200, 1, 0] {
         fs::write(&path, &intact[..length.min(intact.len())]).expect("writable");
-        let error = Wal::open(dir.path(), 0, NO_ROLL).expect_err("damage is refused");
+        let error = open_wal(dir.path(), 0, NO_ROLL).expect_err("damage is refused");
         assert!(matches!(error, Error::Damaged { .. }), "{error} at {length}");
     }
     fs::write(&path, &intact).expect("writable");
@@ -177,7 +181,7 @@ fn zeros_before_an_intact_batch_are_damage() {
     let gone = end(&segment) / SECTOR * SECTOR - 2 * SECTOR;
     segment[gone..][..SECTOR].fill(0);
     fs::write(&path, &segment).expect("writable");
-    let error = Wal::open(dir.path(), 0, NO_ROLL).expect_err("damage is refused");
+    let error = open_wal(dir.path(), 0, NO_ROLL).expect_err("damage is refused");
     assert!(matches!(error, Error::Damaged { .. }), "{error}");
 }
 
@@ -195,7 +199,7 @@ fn a_damaged_end_is_not_taken_for_a_torn_one() {
         let mut damaged = intact.clone();
         damaged[begin..][..length].fill(0xa5);
         fs::write(&path, &damaged).expect("writable");
-        let error = Wal::open(dir.path(), 0, NO_ROLL).expect_err("damage is refused");
+        let error = open_wal(dir.path(), 0, NO_ROLL).expect_err("damage is refused");
         assert!(matches!(error, Error::Damaged { .. }), "{error} at {begin}");
         assert_eq!(fs::read(&path).expect("readable"), damaged, "nothing is written over");
     }
@@ -207,42 +211,42 @@ fn a_missing_segment_is_named() {
     drop(written(dir.path(), 40, SMALL));
     let gone = segments(dir.path()).remove(1);
     fs::remove_file(&gone).expect("removable");
-    let error = Wal::open(dir.path(), 0, SMALL).expect_err("a gap is refused");
+    let error = open_wal(dir.path(), 0, SMALL).expect_err("a gap is refused");
     assert!(matches!(&error, Error::MissingSegment { path } if *path == gone));
 }
 
 #[test]
-fn the_newest_segment_is_missed_too() {
+fn a_missing_newest_segment_is_detected() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(written(dir.path(), 40, SMALL));
     let gone = segments(dir.path()).pop().expect("there are several");
     fs::remove_file(&gone).expect("removable");
-    let error = Wal::open(dir.path(), 0, SMALL).expect_err("a shorter log is refused");
+    let error = open_wal(dir.path(), 0, SMALL).expect_err("a shorter log is refused");
     assert!(matches!(&error, Error::MissingSegment { path } if *path == gone));
 }
 
 #[test]
-fn opening_notes_the_newest_segment() {
+fn opening_updates_the_newest_segment_marker() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(written(dir.path(), 40, SMALL));
     fs::remove_file(&files(dir.path(), "newest")[0]).expect("removable");
     drop(check(dir.path(), 0, SMALL, 1..=40));
     fs::remove_file(segments(dir.path()).pop().expect("there are several")).expect("removable");
-    assert!(matches!(Wal::open(dir.path(), 0, SMALL), Err(Error::MissingSegment { .. })));
+    assert!(matches!(open_wal(dir.path(), 0, SMALL), Err(Error::MissingSegment { .. })));
 }
 
 #[test]
-fn cutting_keeps_what_the_checkpoint_lacks() {
+fn truncation_keeps_entries_after_the_checkpoint() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 40, SMALL);
     let before = segments(dir.path()).len();
-    let removed = wal.cut(Mark { index: 25, term: 1 }).expect("a healthy disk");
+    let removed = wal.truncate(EntryId { index: 25, term: 1 }).expect("a healthy disk");
     assert!(removed > 0);
     assert_eq!(segments(dir.path()).len(), before - removed);
     drop(wal);
     drop(check(dir.path(), 25, SMALL, 26..=40));
     drop(check(dir.path(), 40, SMALL, std::iter::empty()));
-    let error = Wal::open(dir.path(), 24, SMALL).expect_err("the checkpoint is too old");
+    let error = open_wal(dir.path(), 24, SMALL).expect_err("the checkpoint is too old");
     assert!(matches!(error, Error::Gap { cut: 25, checkpoint: 24 }));
 }
 
@@ -252,13 +256,13 @@ fn a_new_leader_replaces_the_end_of_the_log() {
     let mut wal = written(dir.path(), 6, NO_ROLL);
     wal.append(&[entry(4, 2)]).expect("replacing is appending");
     drop(wal);
-    let (_, recovered) = Wal::open(dir.path(), 0, NO_ROLL).expect("a usable log");
+    let (_, recovered) = open_wal(dir.path(), 0, NO_ROLL).expect("a usable log");
     let terms: Vec<_> = recovered.entries.iter().map(|e| (e.index, e.term)).collect();
     assert_eq!(terms, [(1, 1), (2, 1), (3, 1), (4, 2)]);
 }
 
 #[test]
-fn a_file_that_was_being_written_aside_is_removed() {
+fn a_leftover_temporary_file_is_removed() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(written(dir.path(), 4, NO_ROLL));
     for name in ["0000000000000007.tmp", "0000000000000007.wal.tmp"] {
@@ -273,7 +277,7 @@ fn a_segment_that_is_no_longer_needed_is_written_over() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 40, SMALL);
     let before = segments(dir.path());
-    wal.cut(Mark { index: 25, term: 1 }).expect("a healthy disk");
+    wal.truncate(EntryId { index: 25, term: 1 }).expect("a healthy disk");
     let kept: Vec<PathBuf> =
         before.iter().map(|path| path.with_extension("spare")).filter(|path| path.exists()).collect();
     assert!(!kept.is_empty());
@@ -290,16 +294,16 @@ fn a_segment_that_is_no_longer_needed_is_written_over() {
     }
     assert_eq!(fs::read(segments(dir.path()).pop().expect("one")).expect("readable").len(), 4096);
     drop(wal);
-    let (_, recovered) = Wal::open(dir.path(), 25, SMALL).expect("a usable log");
+    let (_, recovered) = open_wal(dir.path(), 25, SMALL).expect("a usable log");
     assert!(recovered.entries.iter().all(|entry| entry.term == 1));
 }
 
 #[test]
-fn a_tail_torn_over_what_was_there_is_cut() {
+fn a_torn_write_in_a_recycled_segment_is_discarded() {
     const MIDDLE: Options = Options { segment_bytes: 16_384 };
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 200, MIDDLE);
-    wal.cut(Mark { index: 200, term: 1 }).expect("a healthy disk");
+    wal.truncate(EntryId { index: 200, term: 1 }).expect("a healthy disk");
     let used = spares(dir.path()).pop().expect("a segment that is no longer needed");
     let mut last = 200;
     while used.exists() {
@@ -334,7 +338,7 @@ fn a_frame_inside_a_value_is_ignored() {
 }
 
 #[test]
-fn room_for_the_next_segment_is_there_before_it_is_needed_and_has_its_size() {
+fn the_next_segment_is_preallocated() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(written(dir.path(), 2, NO_ROLL));
     let one = spares(dir.path());
@@ -347,15 +351,15 @@ fn room_for_the_next_segment_is_there_before_it_is_needed_and_has_its_size() {
 }
 
 #[test]
-fn a_log_begins_anew_behind_a_snapshot() {
+fn the_log_is_reset_after_a_snapshot() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 10, SMALL);
     let before = segments(dir.path());
     let kept: Vec<(PathBuf, Vec<u8>)> =
         before.iter().map(|path| (path.clone(), fs::read(path).expect("readable"))).collect();
-    for mark in [Mark { index: 50, term: 3 }, Mark { index: 70, term: 3 }] {
-        wal.jump(mark).expect("a healthy disk");
-        wal.append(&[entry(mark.index + 1, 3)]).expect("appending goes on");
+    for checkpointed in [EntryId { index: 50, term: 3 }, EntryId { index: 70, term: 3 }] {
+        wal.reset(checkpointed).expect("a healthy disk");
+        wal.append(&[entry(checkpointed.index + 1, 3)]).expect("appending goes on");
     }
     drop(wal);
     assert_eq!(segments(dir.path()).len(), 1);
@@ -363,7 +367,7 @@ fn a_log_begins_anew_behind_a_snapshot() {
     // Simulate a crash before the old segments were removed. They must be ignored.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 10, SMALL);
-    wal.jump(Mark { index: 50, term: 3 }).expect("a healthy disk");
+    wal.reset(EntryId { index: 50, term: 3 }).expect("a healthy disk");
     drop(wal);
     for (path, bytes) in kept {
         let name = path.file_name().expect("a file");
@@ -377,17 +381,17 @@ fn a_log_begins_anew_behind_a_snapshot() {
 }
 
 #[test]
-fn a_jump_over_a_longer_tail_forgets_it() {
+fn a_reset_discards_later_entries() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 10, NO_ROLL);
-    wal.jump(Mark { index: 6, term: 2 }).expect("a healthy disk");
+    wal.reset(EntryId { index: 6, term: 2 }).expect("a healthy disk");
     wal.append(&[entry(7, 2)]).expect("appending goes on");
     drop(wal);
     check(dir.path(), 6, NO_ROLL, 7..=7);
 }
 
 #[test]
-fn batches_of_every_size_come_back() {
+fn batches_of_every_size_round_trip() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 2, NO_ROLL);
     let sizes = [1, 3_900, 4_096, 8_192, 70_000, 3 << 20, 5];
@@ -396,7 +400,7 @@ fn batches_of_every_size_come_back() {
         let Record::Entry(plain) = entry(index, 1) else { unreachable!("made as one") };
         wal.append(&[Record::Entry(Entry { data: data(size), ..plain })]).expect("a healthy disk");
         drop(wal);
-        let (reopened, recovered) = Wal::open(dir.path(), 2, NO_ROLL).expect("a usable log");
+        let (reopened, recovered) = open_wal(dir.path(), 2, NO_ROLL).expect("a usable log");
         assert_eq!(recovered.entries.last().expect("just written").data, data(size));
         wal = reopened;
     }
@@ -419,7 +423,7 @@ fn committed_entries_are_applied_while_a_long_log_is_read() {
             applied.extend(Some(entry.index).filter(|index| *index <= accepted));
             entry.index <= accepted
         };
-        let (_, recovered) = Wal::open_applying(dir.path(), 10, SMALL, &mut apply).expect("an intact log");
+        let (_, recovered) = Wal::open(dir.path(), 10, SMALL, &mut apply).expect("an intact log");
         assert!(applied.into_iter().eq(11..=last_applied));
         assert!(recovered.entries.iter().map(|entry| entry.index).eq(last_applied + 1..=200));
     }

@@ -2,7 +2,6 @@
 
 use std::io;
 
-/// Why a file was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("failed to read the file")]
@@ -10,7 +9,7 @@ pub enum Error {
     #[error("unsupported file format")]
     Unsupported,
     #[error("the last commit was not a two-phase commit")]
-    Uncertain,
+    NotTwoPhase,
     #[error("a page is corrupt")]
     Corrupt,
 }

@@ -44,9 +44,9 @@ pub fn open<'a>(read: &'a ReadAt<'a>) -> Result<BTreeMap<String, Table<'a>>, Err
     if !header.starts_with(MAGIC) || number(&header, 12)? != PAGE_BYTES || slot[0] != FORMAT {
         return Err(Error::Unsupported);
     }
-    // Otherwise redb's recovery may choose the other slot.
+    // Without a two-phase commit, redb's recovery may choose the other slot.
     if flags & !(SECOND_SLOT_IS_PRIMARY | RECOVERY_REQUIRED) != TWO_PHASE_COMMIT {
-        return Err(Error::Uncertain);
+        return Err(Error::NotTwoPhase);
     }
     let (covered, expected) = slot.split_at(SLOT_BYTES - 16);
     if checksum(covered) != expected {
@@ -55,16 +55,16 @@ pub fn open<'a>(read: &'a ReadAt<'a>) -> Result<BTreeMap<String, Table<'a>>, Err
     let file = File { read, region_header: number(&header, 16)? as u64, region_data: number(&header, 20)? as u64 };
     let (user, system) = (Pointer::root(slot, 1, 8)?, Pointer::root(slot, 2, 40)?);
     for table in file.tables(system)?.values() {
-        table.visit(0..table.leaves(), &mut |_, _| {})?;
+        table.visit(0..table.leaf_count(), &mut |_, _| {})?;
     }
     file.tables(user)
 }
 
-/// One page for the header, followed by regions.
+/// A redb file, which has one page for the header, followed by regions of equal size.
 #[derive(Clone, Copy)]
 struct File<'a> {
     read: &'a ReadAt<'a>,
-    /// The two parts of a region, in pages.
+    /// The sizes of a region's header and of its data, in pages.
     region_header: u64,
     region_data: u64,
 }
@@ -77,7 +77,7 @@ impl<'a> File<'a> {
 
     fn tables(self, root: Option<Pointer>) -> Result<BTreeMap<String, Table<'a>>, Error> {
         let (list, mut definitions) = (self.tree(root, Widths::default(), 0)?, Vec::new());
-        list.visit(0..list.leaves(), &mut |name, definition| {
+        list.visit(0..list.leaf_count(), &mut |name, definition| {
             definitions.push((String::from_utf8_lossy(name).into_owned(), definition.to_vec()));
         })?;
         definitions.into_iter().map(|(name, definition)| Ok((name, self.table(&definition)?))).collect()
@@ -93,7 +93,7 @@ impl<'a> File<'a> {
         self.tree(Pointer::root(definition, 9, 10)?, widths, u64::from_le_bytes(array(definition, 1)?))
     }
 
-    /// Descends one level at a time. All leaves are on the same level.
+    /// Finds the leaves of a B-tree by descending one level at a time. All leaves are on the same level.
     fn tree(self, root: Option<Pointer>, widths: Widths, entries: u64) -> Result<Table<'a>, Error> {
         let (mut level, mut buffer) = (Vec::from_iter(root), Vec::new());
         loop {
@@ -123,8 +123,7 @@ pub struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Returns the number of leaves.
-    pub fn leaves(&self) -> usize {
+    pub fn leaf_count(&self) -> usize {
         self.leaves.len()
     }
 

@@ -41,7 +41,7 @@ impl Pointer {
         (self.page << (self.page >> 59)) & 0xf_ffff
     }
 
-    /// Returns the size, in the same unit.
+    /// Returns the size, in pages of the smallest size.
     pub fn pages(&self) -> usize {
         1 << (self.page >> 59)
     }

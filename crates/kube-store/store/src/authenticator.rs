@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::auth::{self, Effect, Error};
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::token::{Config, Tokens};
 
 /// The limit of concurrent bcrypt operations. Each takes tens of milliseconds of CPU time.
@@ -21,13 +21,14 @@ pub struct Authenticator {
     /// state.
     enabled: AtomicBool,
     pub tokens: Tokens,
-    passwords: Passwords,
+    bcrypt_cost: u32,
+    hash_permits: Arc<Semaphore>,
 }
 
 impl Authenticator {
     pub fn new(tokens: Config, bcrypt_cost: u32) -> Authenticator {
-        let passwords = Passwords { cost: bcrypt_cost, permits: Arc::new(Semaphore::new(MAX_HASHES)) };
-        Authenticator { enabled: AtomicBool::new(false), tokens: tokens.into(), passwords }
+        let hash_permits = Arc::new(Semaphore::new(MAX_HASHES));
+        Authenticator { enabled: AtomicBool::new(false), tokens: tokens.into(), bcrypt_cost, hash_permits }
     }
 
     pub fn enabled(&self) -> bool {
@@ -36,10 +37,10 @@ impl Authenticator {
 
     /// Resets to a state that was loaded from a checkpoint or a snapshot. The skipped entries may have invalidated
     /// tokens, so all simple tokens are dropped and their holders must authenticate again.
-    pub fn adopt(&self, auth: &auth::Store) {
+    pub fn reset_to(&self, auth: &auth::Store) {
         self.set_enabled(auth.enabled());
         if let Tokens::Simple(tokens) = &self.tokens {
-            tokens.forget_all();
+            tokens.revoke_all();
         }
     }
 
@@ -48,15 +49,15 @@ impl Authenticator {
     }
 
     /// Applies the effect of an auth change. Called in log order, while the state's write lock is held.
-    pub fn follow(&self, effect: &Effect) {
+    pub fn apply_effect(&self, effect: &Effect) {
         match (effect, &self.tokens) {
             (Effect::Enabled, _) => self.set_enabled(true),
             (Effect::Disabled, Tokens::Jwt(_)) => self.set_enabled(false),
             (Effect::Disabled, Tokens::Simple(tokens)) => {
                 self.set_enabled(false);
-                tokens.forget_all();
+                tokens.revoke_all();
             }
-            (Effect::Revoked(user), Tokens::Simple(tokens)) => tokens.forget(user),
+            (Effect::Revoked(user), Tokens::Simple(tokens)) => tokens.revoke_user(user),
             (Effect::Assigned { token, user }, Tokens::Simple(tokens)) => {
                 tokens.assign(token.clone(), user.clone(), Instant::now());
             }
@@ -69,31 +70,23 @@ impl Authenticator {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(Status::unknown("bcrypt: password length exceeds 72 bytes"));
         }
-        let cost = self.passwords.cost;
-        let hashed = self.passwords.run(move || bcrypt::hash(password, cost)).await?;
+        let cost = self.bcrypt_cost;
+        let hashed = self.run_bcrypt(move || bcrypt::hash(password, cost)).await?;
         hashed.map_err(|error| Status::internal(format!("failed to hash the password: {error}")))
     }
 
     pub async fn verify(&self, password: String, hash: String) -> Result<(), Status> {
         let fits = password.len() <= MAX_PASSWORD_BYTES;
-        let verified = self.passwords.run(move || bcrypt::verify(password, &hash)).await?;
+        let verified = self.run_bcrypt(move || bcrypt::verify(password, &hash)).await?;
         if fits && verified.unwrap_or(false) { Ok(()) } else { Err(Error::Failed.into()) }
     }
-}
-
-struct Passwords {
-    cost: u32,
-    permits: Arc<Semaphore>,
-}
-
-impl Passwords {
     /// Runs `hashing` on a blocking thread, at most [`MAX_HASHES`] at a time.
-    async fn run<T: Send + 'static>(&self, hashing: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-        let permit = self.permits.clone().acquire_owned().await.map_err(|_| Refusal::Stopped)?;
+    async fn run_bcrypt<T: Send + 'static>(&self, hashing: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+        let permit = self.hash_permits.clone().acquire_owned().await.map_err(|_| RequestError::Stopped)?;
         let done = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             hashing()
         });
-        done.await.map_err(|_| Refusal::Stopped.into())
+        done.await.map_err(|_| RequestError::Stopped.into())
     }
 }

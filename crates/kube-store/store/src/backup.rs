@@ -24,10 +24,10 @@ use crate::state::{BOOTSTRAP_ENTRY, State};
 
 const HASH_BYTES: usize = 32;
 /// etcd's tools use the file's length modulo this to tell whether it ends in a hash.
-const UNIT_BYTES: usize = 512;
+const SIZE_MULTIPLE: usize = 512;
 const TOMBSTONE: u8 = b't';
 /// Buckets that etcd requires, and that are left empty.
-const EMPTY: [&str; 3] = ["cluster", "members", "members_removed"];
+const EMPTY_BUCKETS: [&str; 3] = ["cluster", "members", "members_removed"];
 
 /// Encodes a database and its hash in chunks. It holds the records, but never the whole encoding.
 pub struct Writer {
@@ -61,7 +61,7 @@ impl Iterator for Writer {
     fn next(&mut self) -> Option<Bytes> {
         let piece = match self.pages.next() {
             Some(page) => {
-                self.hasher.as_mut().expect("taken behind the last page").update(&page);
+                self.hasher.as_mut().expect("the hasher is taken only after the last page").update(&page);
                 page
             }
             None => self.hasher.take()?.finalize().to_vec(),
@@ -72,12 +72,6 @@ impl Iterator for Writer {
 }
 
 struct Records(Vec<(Revision, Record)>);
-
-impl Records {
-    fn message(&self, n: usize) -> mvccpb::KeyValue {
-        convert::key_value(&self.0[n].1.load())
-    }
-}
 
 impl Entries for Records {
     fn count(&self) -> usize {
@@ -100,7 +94,7 @@ impl Entries for Records {
     }
 
     fn put_value(&self, n: usize, out: &mut Vec<u8>) {
-        self.message(n).encode(out).expect("a growing buffer has room");
+        convert::key_value(&self.0[n].1.load()).encode(out).expect("a growing buffer has room");
     }
 }
 
@@ -108,9 +102,9 @@ fn revision_key(Revision { main, sub }: Revision) -> Vec<u8> {
     [&main.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
 }
 
-type Plain = Vec<(Vec<u8>, Vec<u8>)>;
+type BucketEntries = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn small_buckets(head: &kvraft::Head) -> impl Iterator<Item = (&'static str, Plain)> {
+fn small_buckets(head: &kvraft::Head) -> impl Iterator<Item = (&'static str, BucketEntries)> {
     let auth = head.auth.clone().unwrap_or_default();
     let mut meta = vec![
         (b"consistent_index".to_vec(), head.applied_index.to_be_bytes().to_vec()),
@@ -134,13 +128,13 @@ fn small_buckets(head: &kvraft::Head) -> impl Iterator<Item = (&'static str, Pla
         ("lease", head.leases.iter().map(|lease| (lease.id.to_be_bytes().to_vec(), lease.encode_to_vec())).collect()),
         ("meta", meta),
     ];
-    buckets.into_iter().chain(EMPTY.map(|name| (name, Vec::new())))
+    buckets.into_iter().chain(EMPTY_BUCKETS.map(|name| (name, Vec::new())))
 }
 
 /// Returns the state in a snapshot, and the hash that identifies it. A file that was copied from etcd's data directory
 /// has no trailing hash.
 pub fn read(file: &Bytes, skip_hash_check: bool) -> Result<(State, [u8; HASH_BYTES])> {
-    let hashed = file.len() % UNIT_BYTES == HASH_BYTES;
+    let hashed = file.len() % SIZE_MULTIPLE == HASH_BYTES;
     let (database, hash) = file.split_at(file.len() - if hashed { HASH_BYTES } else { 0 });
     let found: [u8; HASH_BYTES] = Sha256::digest(database).into();
     if !skip_hash_check {

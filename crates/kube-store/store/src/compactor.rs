@@ -7,11 +7,11 @@ use tokio::time::{Instant, interval};
 
 use crate::auth::Principal;
 use crate::config::Compaction;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb::CompactionRequest;
 use crate::pb::kvraft::command::Op;
 use crate::raft_node::Handle;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 /// The interval of compactions in `revision` mode, as in etcd.
 const REVISION_INTERVAL: Duration = Duration::from_secs(300);
@@ -21,24 +21,24 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3_600);
 const SAMPLES: u32 = 10;
 
 /// Runs until dropped.
-pub async fn run(mode: Compaction, shared: &Shared, node: &Handle) {
+pub async fn run(mode: Compaction, shared: &SharedState, node: &Handle) {
     match mode {
         Compaction::Off => std::future::pending().await,
-        Compaction::Revisions(keep) => {
+        Compaction::Revisions(retention) => {
             let mut ticks = interval(REVISION_INTERVAL);
             loop {
                 ticks.tick().await;
                 let revision = shared.state.read().kv.revision();
-                let _ = compact(revision - keep, shared, node).await;
+                let _ = compact(revision - retention, shared, node).await;
             }
         }
-        Compaction::Periodic(keep) => periodic(keep, shared, node).await,
+        Compaction::Periodic(retention) => periodic(retention, shared, node).await,
     }
 }
 
-async fn periodic(keep: Duration, shared: &Shared, node: &Handle) {
-    let mut ticks = interval((keep.min(MAX_INTERVAL) / SAMPLES).max(Duration::from_millis(1)));
-    let mut samples = Samples::new(keep, Instant::now());
+async fn periodic(retention: Duration, shared: &SharedState, node: &Handle) {
+    let mut ticks = interval((retention.min(MAX_INTERVAL) / SAMPLES).max(Duration::from_millis(1)));
+    let mut samples = Samples::new(retention, Instant::now());
     loop {
         let now = ticks.tick().await;
         let newest = shared.state.read().kv.revision();
@@ -52,41 +52,41 @@ async fn periodic(keep: Duration, shared: &Shared, node: &Handle) {
 
 /// Periodic samples of the current revision, covering the retention period.
 struct Samples {
-    keep: Duration,
+    retention: Duration,
     taken: VecDeque<(Instant, i64)>,
     compacted: Instant,
 }
 
 impl Samples {
-    fn new(keep: Duration, now: Instant) -> Samples {
-        Samples { keep, taken: VecDeque::new(), compacted: now }
+    fn new(retention: Duration, now: Instant) -> Samples {
+        Samples { retention, taken: VecDeque::new(), compacted: now }
     }
 
     /// Records a sample. If a compaction is due, returns the newest sampled revision that is older than the retention.
     /// It stays due until `compacted` is updated.
     fn take(&mut self, now: Instant, revision: i64) -> Option<i64> {
         self.taken.push_back((now, revision));
-        let is_old = |(taken, _): &(Instant, i64)| now.duration_since(*taken) >= self.keep;
+        let is_old = |(taken, _): &(Instant, i64)| now.duration_since(*taken) >= self.retention;
         while self.taken.get(1).is_some_and(is_old) {
             self.taken.pop_front();
         }
         let (_, oldest) = *self.taken.front().filter(|oldest| is_old(oldest))?;
-        (now.duration_since(self.compacted) >= self.keep.min(MAX_INTERVAL)).then_some(oldest)
+        (now.duration_since(self.compacted) >= self.retention.min(MAX_INTERVAL)).then_some(oldest)
     }
 }
 
 /// Returns whether the store is now compacted to `revision`. Only the leader compacts.
-async fn compact(revision: i64, shared: &Shared, node: &Handle) -> bool {
-    if shared.status.leader() != shared.member_id {
+async fn compact(revision: i64, shared: &SharedState, node: &Handle) -> bool {
+    if !shared.is_leader() {
         return false;
     }
     if revision <= shared.state.read().kv.compacted() {
         return true;
     }
     let request = CompactionRequest { revision, physical: false };
-    match node.propose(Principal::Member.sign(Op::Compaction(request))).await {
+    match node.propose(Principal::Member.attach_to(Op::Compaction(request))).await {
         Ok(_) => tracing::info!(revision, "automatic compaction completed"),
-        Err(Refusal::Compacted) => {}
+        Err(RequestError::Compacted) => {}
         Err(error) => {
             tracing::warn!(revision, %error, "automatic compaction failed");
             return false;
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_kept_once_or_twice_and_a_long_one_an_hour_more() {
+    fn periodic_compaction_retains_the_period_plus_at_most_one_interval() {
         assert_eq!(compactions(10, 35, 0), [(10, 0), (20, 10), (30, 20)]);
         assert_eq!(compactions(180, 400, 0), [(180, 0), (240, 60), (300, 120), (360, 180)]);
     }

@@ -1,6 +1,6 @@
 //! Flags and configuration file, under etcd's names, checked before anything is opened.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde::Deserialize;
 use url::Url;
 
 use crate::peer_cert::PeerCertPolicy;
-use crate::server::Tuning;
+use crate::server::ConnectionOptions;
 use crate::token;
 
 mod cluster;
@@ -30,11 +30,11 @@ use tls::FileTls;
 pub use tls::Tls;
 pub use unsupported::check_environment;
 
-/// The etcd release whose API is answered; clients decide by it what they may use.
+/// The etcd version that kube-store reports. Clients use it to detect which features are supported.
 pub const ETCD_VERSION: &str = "3.6.6";
-/// That of the whole cluster: members of one minor version understand each other.
+/// The reported cluster version. As in etcd, its patch number is 0, because all patch releases are compatible.
 pub const CLUSTER_VERSION: &str = "3.6.0";
-/// Beyond the request itself, what a gRPC message may add.
+/// How far a gRPC message may exceed `--max-request-bytes`.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
@@ -44,7 +44,7 @@ const CORRUPT_CHECK: &str = "InitialCorruptCheck";
 const LOG_LEVELS: [&str; 6] = ["debug", "info", "warn", "error", "panic", "fatal"];
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// The most that `--max-request-bytes` may be.
+/// The upper limit of `--max-request-bytes`.
 pub const MAX_REQUEST_BYTES: usize = 64 << 20;
 
 /// Raft-replicated key-value store that serves the etcd v3 API
@@ -307,7 +307,7 @@ pub struct Config {
     pub peer_tls: Option<Tls>,
     /// The names and peer URLs of all members, including this one. May be empty if this member already has a WAL.
     pub initial_cluster: Vec<(String, Vec<String>)>,
-    /// This member joins an existing cluster.
+    /// Whether this member joins an existing cluster (`--initial-cluster-state=existing`).
     pub joins: bool,
     /// Removes all other members from the cluster at startup.
     pub force_new_cluster: bool,
@@ -321,9 +321,8 @@ pub struct Config {
     pub cluster_token: String,
     pub tls: Option<Tls>,
     pub tls_policy: Policy,
-    /// The requirements for peer certificates.
-    pub callers: PeerCertPolicy,
-    pub tuning: Tuning,
+    pub peer_cert_policy: PeerCertPolicy,
+    pub connection_options: ConnectionOptions,
     pub compaction: Compaction,
     pub quota_bytes: u64,
     pub max_txn_ops: usize,
@@ -336,6 +335,12 @@ pub struct Config {
     pub initial_corrupt_check: bool,
     pub log_level: String,
     pub log_output: Output,
+}
+
+impl Config {
+    pub fn election_timeout(&self) -> Duration {
+        self.tick * u32::try_from(self.election_ticks).unwrap_or(u32::MAX)
+    }
 }
 
 impl Flags {
@@ -353,8 +358,8 @@ impl Flags {
 impl Settings {
     fn validate(self) -> Result<Config> {
         ensure!(!self.name.is_empty(), "--name must not be empty");
-        let tls = tls::of_clients(&self)?;
-        let peer_tls = tls::of_peers(&self)?;
+        let tls = tls::for_client_port(&self)?;
+        let peer_tls = tls::for_peer_port(&self)?;
         let peers = endpoints("listen-peer-urls", &self.listen_peer_urls, peer_tls.is_some(), "peer-")?;
         let (tick, election_ticks) = self.ticks()?;
         let advertise_peer_urls = urls("initial-advertise-peer-urls", &self.initial_advertise_peer_urls)?;
@@ -379,8 +384,8 @@ impl Settings {
         self.check_unsupported()?;
         ensure!(self.pre_vote, "--pre-vote=false is not supported: Raft pre-vote is always enabled");
         ensure!(self.max_txn_ops > 0, "--max-txn-ops must be at least 1");
-        let right = (1..=MAX_REQUEST_BYTES).contains(&self.max_request_bytes);
-        ensure!(right, "--max-request-bytes must be between 1 and {MAX_REQUEST_BYTES}");
+        let in_range = (1..=MAX_REQUEST_BYTES).contains(&self.max_request_bytes);
+        ensure!(in_range, "--max-request-bytes must be between 1 and {MAX_REQUEST_BYTES}");
         ensure!((4..=31).contains(&self.bcrypt_cost), "--bcrypt-cost must be between 4 and 31");
         Ok(Config {
             data_dir,
@@ -398,26 +403,18 @@ impl Settings {
             strict_reconfig_check: self.strict_reconfig_check,
             advertise_peer_urls,
             compaction: self.compaction()?,
-            progress_interval: duration(&self.watch_progress_notify_interval)
-                .ok()
-                .map(|interval| if interval.is_zero() { PROGRESS_INTERVAL } else { interval })
-                .with_context(|| {
-                    format!(
-                        "--watch-progress-notify-interval={} is not a duration such as 10m",
-                        self.watch_progress_notify_interval
-                    )
-                })?,
+            progress_interval: self.progress_interval()?,
             tokens: token::Config::parse(&self.auth_token, Duration::from_secs(self.auth_token_ttl))?,
             bcrypt_cost: self.bcrypt_cost,
             initial_corrupt_check: self.experimental_initial_corrupt_check || self.is_enabled(CORRUPT_CHECK)?,
             clients,
             tls,
             tls_policy: tls::policy(&self)?,
-            callers: PeerCertPolicy {
-                only: self.peer_cert_allowed_cn.as_deref().map(Into::into),
+            peer_cert_policy: PeerCertPolicy {
+                allowed_cn: self.peer_cert_allowed_cn.as_deref().map(Into::into),
                 skip_san_verification: self.experimental_peer_skip_client_san_verification,
             },
-            tuning: self.tuning()?,
+            connection_options: self.connection_options()?,
             quota_bytes: self.quota_bytes(),
             log_level: self.known_log_level()?,
             log_output: self.log_output()?,
@@ -438,25 +435,27 @@ impl Settings {
         }
     }
 
+    fn progress_interval(&self) -> Result<Duration> {
+        let interval = duration_flag("watch-progress-notify-interval", &self.watch_progress_notify_interval, "10m")?;
+        Ok(if interval.is_zero() { PROGRESS_INTERVAL } else { interval })
+    }
+
     fn known_log_level(&self) -> Result<String> {
         let (level, known) = (&self.log_level, LOG_LEVELS.join(", "));
         ensure!(LOG_LEVELS.contains(&level.as_str()), "--log-level={level} must be one of {known}");
         Ok(if self.debug { "debug".to_owned() } else { level.clone() })
     }
 
-    fn tuning(&self) -> Result<Tuning> {
-        let read = |flag: &str, text: &str| {
-            duration(text).ok().with_context(|| format!("--{flag}={text} is not a duration such as 30s"))
-        };
+    fn connection_options(&self) -> Result<ConnectionOptions> {
         ensure!(self.max_concurrent_streams > 0, "--max-concurrent-streams must be at least 1");
-        let interval = read("grpc-keepalive-interval", &self.grpc_keepalive_interval)?;
-        let keepalive_timeout = read("grpc-keepalive-timeout", &self.grpc_keepalive_timeout)?;
+        let interval = duration_flag("grpc-keepalive-interval", &self.grpc_keepalive_interval, "30s")?;
+        let keepalive_timeout = duration_flag("grpc-keepalive-timeout", &self.grpc_keepalive_timeout, "30s")?;
         ensure!(!keepalive_timeout.is_zero(), "--grpc-keepalive-timeout must be greater than 0");
-        Ok(Tuning {
+        Ok(ConnectionOptions {
             max_streams: self.max_concurrent_streams,
             keepalive_interval: (!interval.is_zero()).then_some(interval),
             keepalive_timeout,
-            ..Tuning::default()
+            ..ConnectionOptions::default()
         })
     }
 
@@ -481,21 +480,25 @@ impl Settings {
 
     fn compaction(&self) -> Result<Compaction> {
         let retention = if self.auto_compaction_retention.is_empty() { "0" } else { &self.auto_compaction_retention };
-        let wrong =
+        let invalid =
             || format!("--auto-compaction-retention={retention} is invalid for mode {}", self.auto_compaction_mode);
         match self.auto_compaction_mode.as_str() {
             "" | "periodic" => {
                 let hours = retention.parse::<u64>().ok().and_then(|h| h.checked_mul(3600)).map(Duration::from_secs);
-                let keep = hours.or_else(|| duration(retention).ok()).with_context(wrong)?;
+                let keep = hours.or_else(|| duration(retention).ok()).with_context(invalid)?;
                 Ok(if keep.is_zero() { Compaction::Off } else { Compaction::Periodic(keep) })
             }
-            "revision" => match retention.parse::<i64>().ok().filter(|n| *n >= 0).with_context(wrong)? {
+            "revision" => match retention.parse::<i64>().ok().filter(|n| *n >= 0).with_context(invalid)? {
                 0 => Ok(Compaction::Off),
                 keep => Ok(Compaction::Revisions(keep)),
             },
             mode => bail!("--auto-compaction-mode={mode} must be periodic or revision"),
         }
     }
+}
+
+fn duration_flag(flag: &str, text: &str, example: &str) -> Result<Duration> {
+    duration(text).ok().with_context(|| format!("--{flag}={text} is not a duration such as {example}"))
 }
 
 fn split(text: &str) -> impl Iterator<Item = &str> {
@@ -529,24 +532,16 @@ fn endpoints(flag: &str, text: &str, have_tls: bool, prefix: &str) -> Result<Vec
         ensure!(have_tls || !tls, "--{flag}: {text} needs --{prefix}cert-file and --{prefix}key-file");
         let port = url.port_or_known_default().expect("both schemes have one");
         let host = url.host_str().with_context(|| format!("--{flag}: {text} has no host"))?;
-        for address in resolve(host, port).with_context(|| format!("--{flag}: cannot resolve {host}"))? {
-            all.push(Endpoint { address, tls });
-        }
+        let address = resolve(host, port).with_context(|| format!("--{flag}: cannot resolve {host}"))?;
+        all.push(Endpoint { address, tls });
     }
     Ok(all)
 }
 
 /// Resolves a host to a single address, preferring IPv4. `localhost`, for example, has one address per IP family.
-fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
+fn resolve(host: &str, port: u16) -> Result<SocketAddr> {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
-    if let Ok(ip) = bare.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(ip, port)]);
-    }
-    let mut found: Vec<SocketAddr> = (bare, port).to_socket_addrs()?.collect();
-    found.sort_by_key(|address| !address.is_ipv4());
-    found.truncate(1);
-    ensure!(!found.is_empty(), "the host name resolves to no address");
-    Ok(found)
+    (bare, port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6).context("the host name resolves to no address")
 }
 
 #[cfg(test)]

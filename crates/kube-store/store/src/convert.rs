@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mvcc::{Compare, DeleteRange, KeyRange, Op, OpResult, Order, Put, Range, Relation, Target, Txn, Value};
 
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -51,13 +51,13 @@ pub fn event(event: &mvcc::Event, prev_kv: bool) -> mvccpb::Event {
     }
 }
 
-pub fn range(r: pb::RangeRequest) -> Result<Range, Refusal> {
-    let order = match SortOrder::try_from(r.sort_order).map_err(|_| Refusal::InvalidSortOption)? {
+pub fn range(r: pb::RangeRequest) -> Result<Range, RequestError> {
+    let order = match SortOrder::try_from(r.sort_order).map_err(|_| RequestError::InvalidSortOption)? {
         SortOrder::None => Order::None,
         SortOrder::Ascend => Order::Ascend,
         SortOrder::Descend => Order::Descend,
     };
-    let target = match SortTarget::try_from(r.sort_target).map_err(|_| Refusal::InvalidSortOption)? {
+    let target = match SortTarget::try_from(r.sort_target).map_err(|_| RequestError::InvalidSortOption)? {
         SortTarget::Key => Target::Key,
         SortTarget::Version => Target::Version,
         SortTarget::Create => Target::Create,
@@ -135,16 +135,16 @@ fn compare(c: pb::Compare) -> Option<Compare> {
             Some(Compare { keys, relation: Relation::Greater, value: Value::Create(0) })
         }
         (Err(_), _) | (Ok(CompareResult::Equal), Err(_)) => None,
-        (Ok(_), _) => Some(known_compare(c)),
+        (Ok(_), Err(_)) => {
+            // An unknown target compares as equal, so any other operator is false. No key has a version below zero.
+            let keys = KeyRange::from_wire(c.key, c.range_end);
+            Some(Compare { keys, relation: Relation::Less, value: Value::Version(0) })
+        }
+        (Ok(_), Ok(_)) => Some(known_compare(c)),
     }
 }
 
 fn known_compare(c: pb::Compare) -> Compare {
-    if CompareTarget::try_from(c.target).is_err() {
-        // An unknown target compares as equal, so any other operator is false. No key has a version below zero.
-        let value = Value::Version(0);
-        return Compare { keys: KeyRange::from_wire(c.key, c.range_end), relation: Relation::Less, value };
-    }
     let relation = match c.result() {
         CompareResult::Equal => Relation::Equal,
         CompareResult::NotEqual => Relation::NotEqual,
@@ -167,7 +167,7 @@ fn known_compare(c: pb::Compare) -> Compare {
     Compare { keys: KeyRange::from_wire(c.key, c.range_end), relation, value }
 }
 
-pub fn txn(r: pb::TxnRequest) -> Result<Txn, Refusal> {
+pub fn txn(r: pb::TxnRequest) -> Result<Txn, RequestError> {
     let ops = |ops: Vec<pb::RequestOp>| ops.into_iter().map(op).collect::<Result<Vec<_>, _>>();
     Ok(Txn {
         compare: r.compare.into_iter().filter_map(compare).collect(),
@@ -176,9 +176,9 @@ pub fn txn(r: pb::TxnRequest) -> Result<Txn, Refusal> {
     })
 }
 
-fn op(op: pb::RequestOp) -> Result<Op, Refusal> {
+fn op(op: pb::RequestOp) -> Result<Op, RequestError> {
     use pb::request_op::Request;
-    Ok(match op.request.ok_or(Refusal::KeyNotFound)? {
+    Ok(match op.request.ok_or(RequestError::KeyNotFound)? {
         Request::RequestRange(r) => Op::Range(range(r)?),
         Request::RequestPut(r) => Op::Put(put(r)),
         Request::RequestDeleteRange(r) => Op::Delete(delete(r)),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_that_is_not_known_holds_but_for_the_value_of_no_key() {
+    fn an_unknown_operator_is_true_except_on_the_value_of_a_missing_key() {
         for (target, key, holds) in [(0, "k", true), (3, "k", true), (3, "absent", false), (0, "absent", true)] {
             let compare = pb::Compare { target, result: 9, key: key.into(), ..pb::Compare::default() };
             let mut store = mvcc::Store::default();

@@ -20,7 +20,7 @@ pub async fn run(context: &Context) -> Result<()> {
     let mut differ = Vec::new();
     for id in others {
         let peer = format!("{id:x}");
-        match ask(context, id, own.hash_revision).await {
+        match fetch_hash(context, id, own.hash_revision).await {
             Ok(theirs) if theirs.compact_revision != own.compact_revision => {
                 tracing::warn!(peer, "initial corruption check skipped a peer with a different compact revision");
             }
@@ -39,7 +39,7 @@ pub async fn run(context: &Context) -> Result<()> {
     Ok(())
 }
 
-async fn ask(context: &Context, id: u64, revision: i64) -> Result<HashKvResponse, String> {
+async fn fetch_hash(context: &Context, id: u64, revision: i64) -> Result<HashKvResponse, String> {
     let mut peer = context.peers.client(id).ok_or("unknown peer")?;
     let answer = timeout(TIMEOUT, peer.hash(revision)).await.map_err(|_| "request timed out")?;
     answer.map_err(|status| status.message().to_owned())

@@ -21,7 +21,7 @@ use prost::Message;
 use raftlog::{Options, Recovered, Wal};
 
 use crate::backup;
-use crate::checkpoint::{Checkpoint, Redb};
+use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::fileutil::{remove, sync_dir};
 use crate::force_new;
@@ -34,12 +34,12 @@ use crate::state::{BOOTSTRAP_ENTRY, State};
 
 const RESTORING: &str = "restoring";
 
-pub struct Opened {
+pub struct DataDir {
     pub member_id: u64,
     pub state: State,
     pub wal: Wal,
     pub recovered: Recovered,
-    pub checkpoint: Box<dyn Checkpoint>,
+    pub checkpoint: Checkpoint,
     /// The peers of a joining member, whose state lists no members yet. Empty otherwise.
     pub peers: Vec<pb::Member>,
 }
@@ -50,7 +50,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     config: &Config,
     _locks: &Locks,
     found: impl FnOnce() -> F,
-) -> Result<Opened> {
+) -> Result<DataDir> {
     let member = config.data_dir.join("member");
     let wal_dir = config.wal_dir.clone();
     refuse_etcd_data(&member)?;
@@ -59,9 +59,9 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
         "{} contains an interrupted restore: remove the directory and restore again",
         member.display()
     );
-    let mut checkpoint = Redb::open(&member.join("checkpoint"))?;
+    let mut checkpoint = Checkpoint::open(&member.join("checkpoint"))?;
     let mut saved = checkpoint.load()?;
-    let founding = Marker(member.join("founding"));
+    let bootstrapping = Marker(member.join("founding"));
     if !Wal::exists(&wal_dir)? {
         ensure!(
             !config.force_new_cluster,
@@ -69,31 +69,31 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
             wal_dir.display()
         );
         ensure!(
-            saved.is_none() || founding.exists()?,
+            saved.is_none() || bootstrapping.exists()?,
             "{} contains a checkpoint, but there is no WAL in {}. If the WAL is elsewhere, set --wal-dir. If it is \
              lost, remove the member and add it again with an empty data directory. A single-member cluster must be \
              restored from a snapshot",
             member.display(),
             wal_dir.display()
         );
-        incarnations::forget(&wal_dir)?;
-        founding.begin()?;
-        let beginning = match found().await? {
+        incarnations::delete(&wal_dir)?;
+        bootstrapping.begin()?;
+        let initial = match found().await? {
             Some(found) => joined(config, found)?,
-            None => founded(config),
+            None => bootstrapped(config),
         };
-        let opened = begin(config, Box::new(checkpoint), beginning)?;
-        founding.end()?;
+        let opened = begin(config, checkpoint, initial)?;
+        bootstrapping.end()?;
         return Ok(opened);
     }
     // A bootstrap may have been interrupted just before it removed its marker.
-    founding.end()?;
-    // If a bootstrap member's log was never truncated, it holds everything, even without a checkpoint.
+    bootstrapping.end()?;
+    // A bootstrap member whose WAL was never truncated can recover from the WAL alone.
     let applied = saved.as_ref().map_or(BOOTSTRAP_ENTRY, |state| state.applied);
     let mut apply = |entry: &raftlog::Entry, metadata: &Bytes| {
         saved.as_mut().is_some_and(|state| raft_node::replay(state, entry, metadata))
     };
-    let (mut wal, mut recovered) = Wal::open_applying(&wal_dir, applied.index, Options::default(), &mut apply)?;
+    let (mut wal, mut recovered) = Wal::open(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
         // This is valid only after a crash between installing a snapshot's checkpoint and resetting the log.
         ensure!(
@@ -105,11 +105,11 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
             wal.last_index(),
             applied.index
         );
-        wal.jump(applied.into())?;
+        wal.reset(applied)?;
     }
     let bootstrap = Bootstrap::decode(recovered.metadata.clone()).context("the WAL metadata is corrupt")?;
     let (cluster_id, member_id, members) = (bootstrap.cluster_id, bootstrap.member_id, bootstrap.members.clone());
-    let state = saved.unwrap_or_else(|| State::founded(bootstrap));
+    let state = saved.unwrap_or_else(|| State::bootstrapped(bootstrap));
     ensure!(
         state.cluster_id == cluster_id,
         "the checkpoint belongs to cluster {:x}, but the WAL belongs to cluster {cluster_id:x}: check --data-dir and \
@@ -120,19 +120,19 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
         force_new::remove_other_members(&mut wal, &mut recovered, &state, member_id)?;
     }
     let peers = if state.members.is_empty() { members } else { Vec::new() };
-    Ok(Opened { member_id, state, wal, recovered, checkpoint: Box::new(checkpoint), peers })
+    Ok(DataDir { member_id, state, wal, recovered, checkpoint, peers })
 }
 
 /// Writes the first checkpoint and then the WAL. With a WAL but no checkpoint, the member would know no peers.
 fn begin(
     config: &Config,
-    mut checkpoint: Box<dyn Checkpoint>,
+    mut checkpoint: Checkpoint,
     InitialState { bootstrap, state, peers }: InitialState,
-) -> Result<Opened> {
+) -> Result<DataDir> {
     let Bootstrap { cluster_id, member_id, .. } = bootstrap;
     checkpoint.replace(&state.head(), &[])?;
     let metadata = Bytes::from(bootstrap.encode_to_vec());
-    let wal = Wal::create(&config.wal_dir, metadata.clone(), state.applied.into(), Options::default())?;
+    let wal = Wal::create(&config.wal_dir, metadata.clone(), state.applied, Options::default())?;
     sync_dir(&config.data_dir)?;
     tracing::info!(
         cluster_id = format!("{cluster_id:x}"),
@@ -142,7 +142,7 @@ fn begin(
         "bootstrapped a new member"
     );
     let recovered = Recovered { metadata, ..Recovered::default() };
-    Ok(Opened { member_id, state, wal, recovered, checkpoint, peers })
+    Ok(DataDir { member_id, state, wal, recovered, checkpoint, peers })
 }
 
 struct InitialState {
@@ -151,9 +151,9 @@ struct InitialState {
     peers: Vec<pb::Member>,
 }
 
-fn founded(config: &Config) -> InitialState {
+fn bootstrapped(config: &Config) -> InitialState {
     let bootstrap = bootstrap(config, &[]);
-    InitialState { state: State::founded(bootstrap.clone()), bootstrap, peers: Vec::new() }
+    InitialState { state: State::bootstrapped(bootstrap.clone()), bootstrap, peers: Vec::new() }
 }
 
 /// A joining member starts with an empty state, which the leader's snapshot replaces. It needs the list of peers to
@@ -180,7 +180,7 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
     let read = backup::read(&bytes, skip_hash_check);
     let (mut state, hash) = read.with_context(|| format!("cannot restore snapshot {}", snapshot.display()))?;
     if bump_revision > 0 {
-        state = bumped(&state, bump_revision)?;
+        state = with_bumped_revision(&state, bump_revision)?;
     }
     let member = config.data_dir.join("member");
     ensure!(!member.exists(), "{} already exists: restore into an empty data directory", member.display());
@@ -194,11 +194,11 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
     restoring.begin()?;
     let bootstrap = bootstrap(config, &hash);
     let metadata = Bytes::from(bootstrap.encode_to_vec());
-    let founded = State::founded(bootstrap);
+    let founded = State::bootstrapped(bootstrap);
     (state.cluster_id, state.members, state.conf) = (founded.cluster_id, founded.members, founded.conf);
     state.removed.clear();
-    Redb::open(&member.join("checkpoint"))?.replace(&state.head(), &state.kv.snapshot())?;
-    Wal::create(&config.wal_dir, metadata, state.applied.into(), Options::default())?;
+    Checkpoint::open(&member.join("checkpoint"))?.replace(&state.head(), &state.kv.snapshot())?;
+    Wal::create(&config.wal_dir, metadata, state.applied, Options::default())?;
     sync_dir(&config.data_dir)?;
     restoring.end()?;
     println!("restored revision {} into {}", state.kv.revision(), config.data_dir.display());
@@ -206,7 +206,7 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
 }
 
 /// Returns the same keys with the revision increased, and compacted to that revision.
-fn bumped(state: &State, by: i64) -> Result<State> {
+fn with_bumped_revision(state: &State, by: i64) -> Result<State> {
     let mut head = state.head();
     head.revision = head.revision.checked_add(by).context("--bump-revision is too large")?;
     head.compact_revision = head.revision;
@@ -268,9 +268,9 @@ impl Marker {
 /// beside it.
 fn refuse_etcd_data(member: &Path) -> Result<()> {
     let snap = member.join("snap");
-    let there = snap.try_exists().with_context(|| format!("cannot check whether {} exists", snap.display()))?;
+    let exists = snap.try_exists().with_context(|| format!("cannot check whether {} exists", snap.display()))?;
     ensure!(
-        !there,
+        !exists,
         "{} contains etcd data, whose format is not supported: take a snapshot with `etcdctl snapshot save` and \
          restore it into another --data-dir",
         member.display()

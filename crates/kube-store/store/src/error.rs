@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 use crate::auth;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum RequestError {
     #[error("etcdserver: key is not provided")]
     EmptyKey,
     #[error("etcdserver: key not found")]
@@ -94,17 +94,9 @@ pub enum Refusal {
     Auth(#[from] auth::Error),
 }
 
-impl Refusal {
+impl RequestError {
     fn code(self) -> Code {
-        use Refusal::{
-            Auth, BadDowngradeTarget, BadDowngradeVersion, BadLeaderTransferee, BadMemberUrls, Compacted,
-            ConfChangePending, Corrupt, DiskFull, DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption,
-            KeyNotFound, LeaderTransferTimedOut, LearnerNotReady, LeaseExists, LeaseNotFound, LeaseProvided,
-            LeaseTtlTooLarge, MemberExists, MemberNotFound, MemberNotLearner, NoDowngrade, NoLeader, NoLeaderKey,
-            NoSpace, NobodyElected, NotElected, NotEnoughStarted, NotForLearner, NotLeader, PeerUrlExists,
-            RequestTooLarge, SessionExpired, Stopped, TimedOut, TooManyLearners, TooManyOps, TooManyRequests,
-            Unhealthy, ValueProvided,
-        };
+        use RequestError::*;
         match self {
             EmptyKey | KeyNotFound | ValueProvided | LeaseProvided | TooManyOps | DuplicateKey | InvalidSortOption
             | RequestTooLarge | BadMemberUrls | BadDowngradeVersion | BadDowngradeTarget => Code::InvalidArgument,
@@ -124,11 +116,7 @@ impl Refusal {
 }
 
 fn auth_code(error: auth::Error) -> Code {
-    use auth::Error::{
-        Failed, InvalidManagement, InvalidToken, NotEnabled, OldRevision, PermissionDenied, PermissionNotGiven,
-        PermissionNotGranted, RoleEmpty, RoleExists, RoleNotFound, RoleNotGranted, RootRoleNotExist, RootUserNotExist,
-        UserEmpty, UserExists, UserNotFound,
-    };
+    use auth::Error::*;
     match error {
         UserEmpty | RoleEmpty | Failed | PermissionNotGiven | InvalidManagement | OldRevision => Code::InvalidArgument,
         RootUserNotExist | RootRoleNotExist | UserExists | UserNotFound | RoleExists | RoleNotFound
@@ -138,27 +126,27 @@ fn auth_code(error: auth::Error) -> Code {
     }
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Status {
+impl From<RequestError> for Status {
+    fn from(refusal: RequestError) -> Status {
         Status::new(refusal.code(), refusal.to_string())
     }
 }
 
 impl From<auth::Error> for Status {
     fn from(error: auth::Error) -> Status {
-        Refusal::from(error).into()
+        RequestError::from(error).into()
     }
 }
 
-impl From<mvcc::Error> for Refusal {
-    fn from(error: mvcc::Error) -> Refusal {
+impl From<mvcc::Error> for RequestError {
+    fn from(error: mvcc::Error) -> RequestError {
         match error {
-            mvcc::Error::Compacted { .. } => Refusal::Compacted,
-            mvcc::Error::FutureRevision => Refusal::FutureRevision,
-            mvcc::Error::KeyNotFound => Refusal::KeyNotFound,
-            mvcc::Error::LeaseNotFound => Refusal::LeaseNotFound,
-            mvcc::Error::LeaseExists => Refusal::LeaseExists,
-            mvcc::Error::LeaseTtlTooLarge => Refusal::LeaseTtlTooLarge,
+            mvcc::Error::Compacted { .. } => RequestError::Compacted,
+            mvcc::Error::FutureRevision => RequestError::FutureRevision,
+            mvcc::Error::KeyNotFound => RequestError::KeyNotFound,
+            mvcc::Error::LeaseNotFound => RequestError::LeaseNotFound,
+            mvcc::Error::LeaseExists => RequestError::LeaseExists,
+            mvcc::Error::LeaseTtlTooLarge => RequestError::LeaseTtlTooLarge,
         }
     }
 }

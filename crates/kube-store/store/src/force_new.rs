@@ -23,8 +23,11 @@ use crate::state::State;
 /// Appends the removal of all other members to both the WAL and `recovered`. Does nothing if there are no other
 /// members.
 pub fn remove_other_members(wal: &mut Wal, recovered: &mut Recovered, state: &State, member_id: u64) -> Result<()> {
-    ensure!(!state.is_gone(member_id), "--force-new-cluster: this member was permanently removed from its cluster");
-    let known = known(recovered, state)?;
+    ensure!(
+        !state.is_fully_removed(member_id),
+        "--force-new-cluster: this member was permanently removed from its cluster"
+    );
+    let known = known_members(recovered, state)?;
     ensure!(
         known.contains(&member_id),
         "--force-new-cluster: this member has not finished joining its cluster; use another member or restore a \
@@ -36,7 +39,10 @@ pub fn remove_other_members(wal: &mut Wal, recovered: &mut Recovered, state: &St
     }
     let first_changed = blank_own_removals(&mut recovered.entries, member_id)?;
     tracing::warn!(removed = others.len(), "--force-new-cluster: removing all other members from the cluster");
-    let before = recovered.entries.last().map_or((recovered.mark.index, recovered.mark.term), |e| (e.index, e.term));
+    let before = recovered
+        .entries
+        .last()
+        .map_or((recovered.checkpointed.index, recovered.checkpointed.term), |e| (e.index, e.term));
     let before = before.max((state.applied.index, state.applied.term));
     let term = recovered.hard_state.term.max(before.1).max(1);
     let mut entries = removal_entries(member_id, &others);
@@ -54,7 +60,7 @@ pub fn remove_other_members(wal: &mut Wal, recovered: &mut Recovered, state: &St
 }
 
 /// Returns the members in the checkpoint, and all that appear in later membership changes.
-fn known(recovered: &Recovered, state: &State) -> Result<BTreeSet<u64>> {
+fn known_members(recovered: &Recovered, state: &State) -> Result<BTreeSet<u64>> {
     let mut known: BTreeSet<u64> = state.members.keys().copied().collect();
     for entry in &recovered.entries {
         known.extend(change_of(entry)?.changes.iter().map(|single| single.node_id));
@@ -89,7 +95,7 @@ fn removal_entries(member_id: u64, others: &[u64]) -> Vec<raftlog::Entry> {
     let step = |kind: Kind, id: u64| {
         let member = Some(pb::Member { id, ..pb::Member::default() });
         let change = MemberChange { kind: kind.into(), member, ..MemberChange::default() };
-        member_change_entry(Principal::Member.sign(Op::MemberChange(change)))
+        member_change_entry(Principal::Member.attach_to(Op::MemberChange(change)))
     };
     let removals = others.iter().map(|id| step(Kind::Remove, *id));
     let steps = [leave_joint_entry(), step(Kind::Promote, member_id)].into_iter().chain(removals);
@@ -114,7 +120,7 @@ mod tests {
 
     /// The member had proposed its own removal, but there was no quorum to commit it.
     #[test]
-    fn its_own_removal_is_passed_over() {
+    fn the_members_own_removal_is_blanked() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut wal =
             Wal::create(dir.path(), Default::default(), Default::default(), Options::default()).expect("a log");
@@ -125,12 +131,12 @@ mod tests {
         wal.append(&written.collect::<Vec<_>>()).expect("writable");
         drop(wal);
 
-        let (mut wal, mut recovered) = Wal::open(dir.path(), 0, Options::default()).expect("a log");
+        let (mut wal, mut recovered) = Wal::open(dir.path(), 0, Options::default(), &mut |_, _| false).expect("a log");
         let mut state = State::default();
         state.members.extend([1, 2, 3].map(|id| (id, member(id))));
         remove_other_members(&mut wal, &mut recovered, &state, 1).expect("it may");
         drop(wal);
-        let (mut wal, reopened) = Wal::open(dir.path(), 0, Options::default()).expect("a log");
+        let (mut wal, reopened) = Wal::open(dir.path(), 0, Options::default(), &mut |_, _| false).expect("a log");
         assert_eq!(reopened.entries, recovered.entries);
         let log = &reopened.entries;
         let expected = [put(), Entry::default(), removal(2), put()].map(to_log);

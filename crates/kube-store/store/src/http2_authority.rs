@@ -14,22 +14,22 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
 const HEADERS: u8 = 1;
 /// A first HEADERS frame that is larger than this passes through unchanged.
-const MAX_HELD: usize = 32 << 10;
-const READ: usize = 4 << 10;
+const MAX_FRAME_BYTES: usize = 32 << 10;
+const READ_BYTES: usize = 4 << 10;
 
 /// HPACK's prefix for a literal with incremental indexing whose name is static table entry 1, `:authority`.
 const AUTHORITY: u8 = 0x41;
-const CODED: u8 = 0x80;
+const HUFFMAN_FLAG: u8 = 0x80;
 /// The length of both `http://` and `httpx--` in HPACK's Huffman code.
-const BITS: u32 = 41;
-const URL: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x5c, 7), (0x18, 6), (0x18, 6)]);
-const NAME: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x79, 7), (0x16, 6), (0x16, 6)]);
+const SCHEME_BITS: u32 = 41;
+const HUFFMAN_URL: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x5c, 7), (0x18, 6), (0x18, 6)]);
+const HUFFMAN_NAME: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x79, 7), (0x16, 6), (0x16, 6)]);
 const PLAIN_URL: &[u8; 7] = b"http://";
 const PLAIN_NAME: &[u8; 7] = b"httpx--";
 
@@ -42,17 +42,17 @@ const fn code(codes: &[(u64, u32)]) -> u64 {
         bits |= code << (64 - used);
         n += 1;
     }
-    assert!(used == BITS, "seven characters of the code");
+    assert!(used == SCHEME_BITS, "seven characters of the code");
     bits
 }
 
-/// The server's side of a plaintext connection, with the `:authority` of its first request rewritten.
+/// Reads from a plaintext client connection, with the `:authority` of its first request rewritten.
 pub struct AuthorityRewriter<T> {
     inner: T,
     /// Bytes that were read but not passed on yet. Unused after the first request.
-    held: BytesMut,
-    /// The number of bytes at the start of `held` that may be passed on.
-    clear: usize,
+    buffered: BytesMut,
+    /// The number of bytes at the start of `buffered` that may be passed on.
+    forwardable: usize,
     /// The number of bytes of the HTTP/2 preface that have arrived.
     preface: usize,
     /// The number of bytes until the next frame begins.
@@ -62,28 +62,29 @@ pub struct AuthorityRewriter<T> {
 
 impl<T: AsyncRead + Unpin> AuthorityRewriter<T> {
     pub fn new(inner: T) -> AuthorityRewriter<T> {
-        AuthorityRewriter { inner, held: BytesMut::new(), clear: 0, preface: 0, skip: 0, done: false }
+        AuthorityRewriter { inner, buffered: BytesMut::new(), forwardable: 0, preface: 0, skip: 0, done: false }
     }
 
-    /// Parses the held bytes, and advances `clear` over those that may be passed on.
+    /// Parses the buffered bytes, and advances `forwardable` over those that may be passed on.
     fn scan(&mut self) {
-        let begun = self.held[self.clear..].iter().zip(&PREFACE[self.preface..]).take_while(|(a, b)| a == b).count();
-        self.preface += begun;
-        self.clear += begun;
+        let matched =
+            self.buffered[self.forwardable..].iter().zip(&PREFACE[self.preface..]).take_while(|(a, b)| a == b).count();
+        self.preface += matched;
+        self.forwardable += matched;
         // A connection without the preface is not HTTP/2.
-        self.done |= self.preface < PREFACE.len() && self.clear < self.held.len();
+        self.done |= self.preface < PREFACE.len() && self.forwardable < self.buffered.len();
         while !self.done && self.preface == PREFACE.len() {
-            let passed = self.skip.min(self.held.len() - self.clear);
-            self.clear += passed;
+            let passed = self.skip.min(self.buffered.len() - self.forwardable);
+            self.forwardable += passed;
             self.skip -= passed;
-            let rest = &mut self.held[self.clear..];
+            let rest = &mut self.buffered[self.forwardable..];
             if self.skip > 0 || rest.len() < FRAME_HEADER {
                 return;
             }
             let length = FRAME_HEADER + (&rest[..3]).get_uint(3) as usize;
             if rest[3] != HEADERS {
                 self.skip = length;
-            } else if length > MAX_HELD {
+            } else if length > MAX_FRAME_BYTES {
                 self.done = true;
             } else if rest.len() < length {
                 return;
@@ -92,7 +93,7 @@ impl<T: AsyncRead + Unpin> AuthorityRewriter<T> {
                 self.done = true;
             }
         }
-        self.clear = self.held.len();
+        self.forwardable = self.buffered.len();
     }
 }
 
@@ -100,13 +101,17 @@ fn replace_scheme(headers: &mut [u8]) {
     let found = |window: &[u8]| {
         let url = &window[2..];
         window[0] == AUTHORITY
-            && if window[1] & CODED == 0 { url.starts_with(PLAIN_URL) } else { (bits(url) ^ URL) >> (64 - BITS) == 0 }
+            && if window[1] & HUFFMAN_FLAG == 0 {
+                url.starts_with(PLAIN_URL)
+            } else {
+                (bits(url) ^ HUFFMAN_URL) >> (64 - SCHEME_BITS) == 0
+            }
     };
     let Some(at) = headers.windows(2 + 8).position(found) else { return };
-    let (coded, url) = (headers[at + 1] & CODED != 0, &mut headers[at + 2..at + 10]);
-    if coded {
-        let rest = bits(url) << BITS >> BITS;
-        url.copy_from_slice(&(NAME | rest).to_be_bytes());
+    let (is_huffman, url) = (headers[at + 1] & HUFFMAN_FLAG != 0, &mut headers[at + 2..at + 10]);
+    if is_huffman {
+        let rest = bits(url) << SCHEME_BITS >> SCHEME_BITS;
+        url.copy_from_slice(&(HUFFMAN_NAME | rest).to_be_bytes());
     } else {
         url[..PLAIN_NAME.len()].copy_from_slice(PLAIN_NAME);
     }
@@ -119,51 +124,25 @@ fn bits(mut bytes: &[u8]) -> u64 {
 impl<T: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<T> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        while !this.done && this.clear == 0 {
-            let mut room = [0; READ];
+        while !this.done && this.forwardable == 0 {
+            let mut room = [0; READ_BYTES];
             let mut read = ReadBuf::new(&mut room);
             ready!(Pin::new(&mut this.inner).poll_read(cx, &mut read))?;
-            this.held.extend_from_slice(read.filled());
+            this.buffered.extend_from_slice(read.filled());
             this.scan();
             if read.filled().is_empty() {
-                // End of stream: pass on whatever is held.
+                // End of stream: pass on whatever is buffered.
                 this.done = true;
-                this.clear = this.held.len();
+                this.forwardable = this.buffered.len();
             }
         }
-        if this.clear == 0 {
+        if this.forwardable == 0 {
             return Pin::new(&mut this.inner).poll_read(cx, out);
         }
-        let taken = this.clear.min(out.remaining());
-        out.put_slice(&this.held.split_to(taken));
-        this.clear -= taken;
+        let taken = this.forwardable.min(out.remaining());
+        out.put_slice(&this.buffered.split_to(taken));
+        this.forwardable -= taken;
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<T: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<T> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.inner.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }
 
@@ -200,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_requests_scheme_is_blotted_out_and_nothing_else() {
+    async fn only_the_scheme_of_the_first_request_is_rewritten() {
         for piece in [1, 7, 1000] {
             let sent = connection(b"http://127.0.0.1:2379");
             let mut expected = sent.clone();
@@ -213,12 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn a_coded_url_keeps_its_length_and_its_rest() {
-        let mut headers = vec![0x83, AUTHORITY, CODED | 16];
-        headers.extend((URL | 0x2a_aaaa).to_be_bytes());
+    fn a_huffman_coded_url_keeps_its_length_and_host() {
+        let mut headers = vec![0x83, AUTHORITY, HUFFMAN_FLAG | 16];
+        headers.extend((HUFFMAN_URL | 0x2a_aaaa).to_be_bytes());
         headers.extend([0xaa; 8]);
         let mut expected = headers.clone();
-        expected[3..11].copy_from_slice(&(NAME | 0x2a_aaaa).to_be_bytes());
+        expected[3..11].copy_from_slice(&(HUFFMAN_NAME | 0x2a_aaaa).to_be_bytes());
         replace_scheme(&mut headers);
         assert_eq!(headers, expected);
         replace_scheme(&mut headers[..4]);

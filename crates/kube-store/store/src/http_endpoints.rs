@@ -9,22 +9,22 @@ use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::metrics_exporter;
 use crate::pb::etcdserverpb::AlarmType;
 use crate::raft_node::Handle;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 const JSON: &str = "application/json";
 
-pub fn pages(shared: &Arc<Shared>, quota_bytes: u64) -> Health {
+pub fn pages(shared: &Arc<SharedState>, quota_bytes: u64) -> Health {
     let health = Health::new();
     let alive = shared.clone();
     health.live("raft", move || if alive.status.failed() { Err("the Raft node failed".into()) } else { Ok(()) });
     let ready = shared.clone();
-    health.ready("linearizable_read", move || unhealthy(&ready, "").map_or(Ok(()), |why| Err(why.into())));
-    let asked = shared.clone();
+    health.ready("linearizable_read", move || unhealthy_reason(&ready, "").map_or(Ok(()), |why| Err(why.into())));
+    let checked = shared.clone();
     health.status_page("/health", move |query| {
-        let why = unhealthy(&asked, query);
+        let why = unhealthy_reason(&checked, query);
         let (code, count) = match why {
-            Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &asked.gauges.health_failures),
-            None => (StatusCode::OK, &asked.gauges.health_successes),
+            Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &checked.metrics.health_failures),
+            None => (StatusCode::OK, &checked.metrics.health_successes),
         };
         count.inc();
         let body = serde_json::json!({ "health": why.is_none().to_string(), "reason": why.unwrap_or_default() });
@@ -39,10 +39,10 @@ pub fn pages(shared: &Arc<Shared>, quota_bytes: u64) -> Health {
 }
 
 /// Makes `/health` and `/readyz` run a linearizable read before they respond.
-pub fn probe_before_health_checks(health: &Health, shared: &Arc<Shared>, node: Handle) {
+pub fn probe_before_health_checks(health: &Health, shared: &Arc<SharedState>, node: Handle) {
     let shared = shared.clone();
     health.prepare(move |path, query| {
-        let reads = matches!(path, "/health" | "/readyz") && !asks(query, ("serializable", "true"));
+        let reads = matches!(path, "/health" | "/readyz") && !has_parameter(query, ("serializable", "true"));
         let (shared, node) = (shared.clone(), node.clone());
         Box::pin(async move {
             // Without a leader, the check fails anyway.
@@ -53,14 +53,14 @@ pub fn probe_before_health_checks(health: &Health, shared: &Arc<Shared>, node: H
     });
 }
 
-fn asks(query: &str, pair: (&str, &str)) -> bool {
+fn has_parameter(query: &str, pair: (&str, &str)) -> bool {
     url::form_urlencoded::parse(query.as_bytes()).any(|(k, v)| (&*k, &*v) == pair)
 }
 
 /// Returns why the member is unhealthy. In the query, `exclude=NOSPACE` ignores that alarm, and `serializable=true`
 /// skips the checks that need a quorum or a working disk.
-fn unhealthy(shared: &Shared, query: &str) -> Option<&'static str> {
-    let serializable = asks(query, ("serializable", "true"));
+fn unhealthy_reason(shared: &SharedState, query: &str) -> Option<&'static str> {
+    let serializable = has_parameter(query, ("serializable", "true"));
     if shared.status.failed() {
         return Some("RAFT FAILED");
     }
@@ -71,19 +71,19 @@ fn unhealthy(shared: &Shared, query: &str) -> Option<&'static str> {
         return Some("QGET ERROR:etcdserver: request timed out");
     }
     // The read does not detect a stalled disk, which blocks only writes.
-    if !serializable && shared.gauges.disk_hung().is_some() {
+    if !serializable && shared.metrics.stalled_disk().is_some() {
         return Some("DISK HANGS");
     }
-    if !serializable && shared.status.is_held() {
+    if !serializable && shared.status.are_writes_paused() {
         return Some("DISK TOO SLOW");
     }
-    let excluded = |alarm: AlarmType| asks(query, ("exclude", alarm.as_str_name()));
+    let excluded = |alarm: AlarmType| has_parameter(query, ("exclude", alarm.as_str_name()));
     if !excluded(AlarmType::Nospace) && shared.is_disk_full(0) {
         return Some("DISK FULL");
     }
     let state = shared.state.read();
     let alarms = [(AlarmType::Corrupt, "ALARM CORRUPT"), (AlarmType::Nospace, "ALARM NOSPACE")];
-    alarms.into_iter().find_map(|(alarm, why)| (state.is_raised(alarm) && !excluded(alarm)).then_some(why))
+    alarms.into_iter().find_map(|(alarm, why)| (state.has_alarm(alarm) && !excluded(alarm)).then_some(why))
 }
 
 #[cfg(test)]
@@ -96,11 +96,12 @@ mod tests {
     use crate::token;
 
     #[test]
-    fn health_leaves_out_what_it_is_asked_to() {
+    fn health_skips_excluded_checks() {
         let tokens = token::Config::parse("simple", Duration::from_secs(1)).expect("etcd's default");
-        let shared = Shared::new(1, State::default(), Authenticator::new(tokens, 4));
+        let shared = SharedState::new(1, State::default(), Authenticator::new(tokens, 4));
         shared.state.write().alarms.insert((1, AlarmType::Nospace.into()));
-        let check = |query: &str, expected: Option<&str>| assert_eq!(unhealthy(&shared, query), expected, "{query}");
+        let check =
+            |query: &str, expected: Option<&str>| assert_eq!(unhealthy_reason(&shared, query), expected, "{query}");
         check("", Some("RAFT NO LEADER"));
         check("exclude=NOSPACE", Some("RAFT NO LEADER"));
         check("serializable=false&exclude=NOSPACE", Some("RAFT NO LEADER"));
@@ -114,22 +115,22 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_hangs_is_no_good_health() {
+    fn a_stalled_disk_is_unhealthy() {
         let tokens = token::Config::parse("simple", Duration::from_secs(1)).expect("etcd's default");
         let mut state = State::default();
         state.conf.voters = vec![1];
-        let shared = Shared::new(1, state, Authenticator::new(tokens, 4));
+        let shared = SharedState::new(1, state, Authenticator::new(tokens, 4));
         shared.status.set_leader(1);
-        assert_eq!(unhealthy(&shared, ""), None);
-        for disk in [&shared.gauges.log_disk, &shared.gauges.checkpoint_disk] {
-            disk.during(Duration::from_secs(100), || assert_eq!(unhealthy(&shared, ""), None));
-            disk.during(Duration::ZERO, || {
-                assert_eq!(unhealthy(&shared, ""), Some("DISK HANGS"));
-                assert_eq!(unhealthy(&shared, "serializable=true"), None);
+        assert_eq!(unhealthy_reason(&shared, ""), None);
+        for disk in [&shared.metrics.log_disk, &shared.metrics.checkpoint_disk] {
+            disk.track(Duration::from_secs(100), || assert_eq!(unhealthy_reason(&shared, ""), None));
+            disk.track(Duration::ZERO, || {
+                assert_eq!(unhealthy_reason(&shared, ""), Some("DISK HANGS"));
+                assert_eq!(unhealthy_reason(&shared, "serializable=true"), None);
             });
-            assert_eq!(unhealthy(&shared, ""), None);
+            assert_eq!(unhealthy_reason(&shared, ""), None);
         }
-        shared.status.set_held(true);
-        assert_eq!(unhealthy(&shared, ""), Some("DISK TOO SLOW"));
+        shared.status.set_writes_paused(true);
+        assert_eq!(unhealthy_reason(&shared, ""), Some("DISK TOO SLOW"));
     }
 }

@@ -57,7 +57,7 @@ pub fn open(wal_dir: &Path) -> Result<Incarnations> {
 
 /// Deletes the numbers of an earlier WAL before a new one is created. The deletion is durable once the directory is
 /// synced.
-pub fn forget(wal_dir: &Path) -> Result<()> {
+pub fn delete(wal_dir: &Path) -> Result<()> {
     remove(&wal_dir.join(FILE))
 }
 
@@ -73,7 +73,7 @@ impl Incarnations {
 
     /// Returns whether `number` is the one that the peer first sent. A peer's first number is stored, which costs one
     /// sync per peer.
-    pub fn is_same(&self, peer: u64, number: u64) -> Result<bool> {
+    pub fn matches_or_record(&self, peer: u64, number: u64) -> Result<bool> {
         let mut record = self.record.lock();
         if let Some(known) = record.peers.get(&peer) {
             return Ok(*known == number);
@@ -108,7 +108,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let known = open(dir.path()).expect("writable");
         let check = |known: &Incarnations, peer: u64, number: u64, expected: bool| {
-            assert_eq!(known.is_same(peer, number).expect("writable"), expected, "{peer} {number}");
+            assert_eq!(known.matches_or_record(peer, number).expect("writable"), expected, "{peer} {number}");
         };
         check(&known, 7, 70, true);
         check(&known, 7, 71, false);
@@ -121,12 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_made_anew_is_another_one() {
+    fn a_recreated_directory_gets_a_new_incarnation() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let first = open(dir.path()).expect("writable");
-        first.is_same(7, 70).expect("writable");
-        forget(dir.path()).expect("removable");
-        forget(dir.path()).expect("nothing is there to remove");
+        first.matches_or_record(7, 70).expect("writable");
+        delete(dir.path()).expect("removable");
+        delete(dir.path()).expect("nothing is there to remove");
         let second = open(dir.path()).expect("writable");
         assert!(second.own() != first.own() && second.of(7).is_none());
     }
@@ -134,6 +134,6 @@ mod tests {
     #[test]
     fn an_incarnation_that_cannot_be_stored_stays_unknown() {
         let nowhere = Incarnations::default();
-        assert!(nowhere.own().is_none() && nowhere.is_same(7, 70).is_err() && nowhere.of(7).is_none());
+        assert!(nowhere.own().is_none() && nowhere.matches_or_record(7, 70).is_err() && nowhere.of(7).is_none());
     }
 }

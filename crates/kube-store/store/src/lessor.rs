@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 /// The most leases that are revoked in one round. The rest follow in the next.
 pub const MAX_REVOKED_PER_ROUND: usize = 500;
 /// How long to wait before a revocation that failed is tried again.
-pub const RETRY: Duration = Duration::from_millis(500);
+pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
@@ -50,7 +50,8 @@ struct LeaderState {
     confirmable_from_ms: u64,
     /// No other member can become the leader, and revoke a lease, before this time.
     confirmed_until_ms: u64,
-    /// Some committed entries are not applied here yet, although other members may have applied and answered them.
+    /// Whether some committed entries are not applied here yet, although other members may have applied and answered
+    /// them.
     behind: bool,
 }
 
@@ -95,10 +96,12 @@ impl Lessor {
         *self.leading.lock() = None;
     }
 
-    /// Records that a quorum confirmed this leader in response to a request made at `asked_ms`.
-    pub fn confirm(&self, asked_ms: u64, window_ms: u64) {
-        if let Some(leading) = self.leading.lock().as_mut().filter(|leading| leading.confirmable_from_ms <= asked_ms) {
-            leading.confirmed_until_ms = leading.confirmed_until_ms.max(asked_ms + window_ms);
+    /// Records that a quorum confirmed this leader in response to a request made at `requested_ms`.
+    pub fn confirm(&self, requested_ms: u64, window_ms: u64) {
+        if let Some(leading) =
+            self.leading.lock().as_mut().filter(|leading| leading.confirmable_from_ms <= requested_ms)
+        {
+            leading.confirmed_until_ms = leading.confirmed_until_ms.max(requested_ms + window_ms);
         }
     }
 
@@ -222,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_that_has_run_out_is_not_kept_alive() {
+    fn an_expired_lease_is_not_renewed() {
         let lessor = Lessor::default();
         assert_eq!(lessor.keep_alive(1, 60), Renewal::NotLeader);
         lessor.promote(&Leases::default());
@@ -245,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_sure_for_a_while_after_a_quorum_was_asked() {
+    fn a_leadership_confirmation_is_reused_for_a_limited_time() {
         let lessor = Lessor::default();
         let check = |now: u64, sure: bool| {
             lessor.set_now_ms(now);

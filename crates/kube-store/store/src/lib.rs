@@ -1,7 +1,7 @@
 //! An embedded Raft key-value store that serves the etcd v3 API.
 //!
 //! A [`service`] validates a request, the [`raft_node`] replicates it through the log and applies it to the [`state`],
-//! and the [`hub`] wakes the affected watchers.
+//! and the [`watch_hub`] wakes the affected watchers.
 //!
 //! Invariants
 //! - A write is acknowledged only after its entry was synced on a quorum and applied.
@@ -28,15 +28,13 @@ mod convert;
 mod corrupt_check;
 mod data_dir;
 mod disk_reserve;
-mod disk_watch;
 mod error;
 mod fileutil;
 mod force_new;
 mod http2_authority;
 mod http_endpoints;
-mod hub;
 mod incarnations;
-mod leader_watch;
+mod leader_loss;
 mod lessor;
 mod members;
 mod metrics;
@@ -53,10 +51,12 @@ mod server;
 mod service;
 mod shared;
 mod snapshot;
+mod stall_warning;
 mod state;
 mod token;
 mod validate;
 mod wake_flag;
+mod watch_hub;
 mod write_coalescer;
 
 pub use data_dir::restore;

@@ -6,7 +6,7 @@
 use raft::prelude::{ConfChangeSingle, ConfChangeV2};
 use sha2::{Digest, Sha256};
 
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::kvraft::{ConfChange, MemberChange, conf_change, member_change::Kind};
 use crate::state::State;
 
@@ -56,7 +56,7 @@ pub fn to_raft(change: &ConfChange) -> ConfChangeV2 {
 }
 
 /// Validates a change against the current members. Each step is checked against the result of the steps before it.
-pub fn check(state: &State, change: &MemberChange) -> Result<(), Refusal> {
+pub fn check(state: &State, change: &MemberChange) -> Result<(), RequestError> {
     if change.and.is_empty() {
         return check_step(state, change);
     }
@@ -68,27 +68,27 @@ pub fn check(state: &State, change: &MemberChange) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_step(state: &State, change: &MemberChange) -> Result<(), Refusal> {
-    let member = change.member.as_ref().ok_or(Refusal::MemberNotFound)?;
+fn check_step(state: &State, change: &MemberChange) -> Result<(), RequestError> {
+    let member = change.member.as_ref().ok_or(RequestError::MemberNotFound)?;
     let known = state.members.get(&member.id);
     match change.kind() {
         Kind::Add => {
             if known.is_some() || state.removed.contains(&member.id) {
-                return Err(Refusal::MemberExists);
+                return Err(RequestError::MemberExists);
             }
             state.check_peer_urls(member)?;
             let learners = state.members.values().filter(|m| m.is_learner).count();
-            if member.is_learner && learners >= MAX_LEARNERS { Err(Refusal::TooManyLearners) } else { Ok(()) }
+            if member.is_learner && learners >= MAX_LEARNERS { Err(RequestError::TooManyLearners) } else { Ok(()) }
         }
         Kind::Remove => {
-            let known = known.ok_or(Refusal::MemberNotFound)?;
+            let known = known.ok_or(RequestError::MemberNotFound)?;
             let voters = state.members.values().filter(|m| !m.is_learner).count();
             // etcd refuses to remove the last voter with a different error code.
-            if !known.is_learner && voters == 1 { Err(Refusal::NotEnoughStarted) } else { Ok(()) }
+            if !known.is_learner && voters == 1 { Err(RequestError::NotEnoughStarted) } else { Ok(()) }
         }
         Kind::Promote => match known {
-            None => Err(Refusal::MemberNotFound),
-            Some(member) if !member.is_learner => Err(Refusal::MemberNotLearner),
+            None => Err(RequestError::MemberNotFound),
+            Some(member) if !member.is_learner => Err(RequestError::MemberNotLearner),
             Some(_) => Ok(()),
         },
     }
@@ -118,7 +118,7 @@ fn apply_step(state: &mut State, change: &MemberChange) {
 
 /// Fails if a change would leave the cluster without a quorum of started members. A member has started once it has
 /// published its name.
-pub fn keeps_quorum(state: &State, change: &MemberChange) -> Result<(), Refusal> {
+pub fn keeps_quorum(state: &State, change: &MemberChange) -> Result<(), RequestError> {
     let id = change.member.as_ref().map_or(0, |m| m.id);
     let voters = state.members.values().filter(|m| !m.is_learner && (change.kind() != Kind::Remove || m.id != id));
     let (all, started) = voters.fold((0, 0), |(all, started), m| (all + 1, started + usize::from(!m.name.is_empty())));
@@ -130,7 +130,7 @@ pub fn keeps_quorum(state: &State, change: &MemberChange) -> Result<(), Refusal>
         Kind::Promote => (all + 1, started + 1),
         Kind::Remove => (all, started),
     };
-    if started < all / 2 + 1 { Err(Refusal::NotEnoughStarted) } else { Ok(()) }
+    if started < all / 2 + 1 { Err(RequestError::NotEnoughStarted) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -155,31 +155,31 @@ mod tests {
     #[test]
     fn invalid_membership_changes_are_rejected() {
         let mut three = state(&[(1, true, false), (2, true, false), (3, true, true)]);
-        let mut try_one = |kind, member: pb::Member, expected: Result<(), Refusal>| {
+        let mut try_one = |kind, member: pb::Member, expected: Result<(), RequestError>| {
             let change = change(kind, member.clone());
             assert_eq!(check(&three, &change), expected, "{kind:?} {member:?}");
             if expected.is_ok() {
                 apply(&mut three, &change);
             }
         };
-        try_one(Kind::Add, member(2, false, false), Err(Refusal::MemberExists));
+        try_one(Kind::Add, member(2, false, false), Err(RequestError::MemberExists));
         let same_url = pb::Member { id: 9, ..member(2, false, false) };
-        try_one(Kind::Add, same_url, Err(Refusal::PeerUrlExists));
-        try_one(Kind::Add, member(4, false, true), Err(Refusal::TooManyLearners));
-        try_one(Kind::Promote, member(1, false, false), Err(Refusal::MemberNotLearner));
-        try_one(Kind::Promote, member(8, false, false), Err(Refusal::MemberNotFound));
+        try_one(Kind::Add, same_url, Err(RequestError::PeerUrlExists));
+        try_one(Kind::Add, member(4, false, true), Err(RequestError::TooManyLearners));
+        try_one(Kind::Promote, member(1, false, false), Err(RequestError::MemberNotLearner));
+        try_one(Kind::Promote, member(8, false, false), Err(RequestError::MemberNotFound));
         try_one(Kind::Promote, member(3, false, false), Ok(()));
-        try_one(Kind::Remove, member(8, false, false), Err(Refusal::MemberNotFound));
+        try_one(Kind::Remove, member(8, false, false), Err(RequestError::MemberNotFound));
         try_one(Kind::Remove, member(1, false, false), Ok(()));
-        try_one(Kind::Add, member(1, false, false), Err(Refusal::MemberExists));
+        try_one(Kind::Add, member(1, false, false), Err(RequestError::MemberExists));
         try_one(Kind::Remove, member(2, false, false), Ok(()));
-        try_one(Kind::Remove, member(3, false, false), Err(Refusal::NotEnoughStarted));
+        try_one(Kind::Remove, member(3, false, false), Err(RequestError::NotEnoughStarted));
     }
 
     #[test]
     fn steps_of_one_change_build_on_each_other() {
         let three = state(&[(1, true, false), (2, true, false), (3, true, true)]);
-        let check = |first: MemberChange, second: MemberChange, expected: Result<(), Refusal>| {
+        let check = |first: MemberChange, second: MemberChange, expected: Result<(), RequestError>| {
             let change = MemberChange { and: vec![second], ..first };
             assert_eq!(super::check(&three, &change), expected, "{change:?}");
             assert_eq!(conf_change(&change).changes.len(), 2);
@@ -187,15 +187,15 @@ mod tests {
         let remove = |id| change(Kind::Remove, member(id, true, false));
         let add = |id, learner| change(Kind::Add, member(id, false, learner));
         check(remove(3), add(4, true), Ok(()));
-        check(add(4, true), remove(3), Err(Refusal::TooManyLearners));
-        check(remove(2), add(2, false), Err(Refusal::MemberExists));
+        check(add(4, true), remove(3), Err(RequestError::TooManyLearners));
+        check(remove(2), add(2, false), Err(RequestError::MemberExists));
         check(change(Kind::Promote, member(3, true, true)), remove(1), Ok(()));
-        check(remove(1), remove(2), Err(Refusal::NotEnoughStarted));
+        check(remove(1), remove(2), Err(RequestError::NotEnoughStarted));
         assert!(removes(&MemberChange { and: vec![remove(2)], ..add(4, false) }, 2));
     }
 
     #[test]
-    fn a_quorum_must_stay() {
+    fn a_change_must_keep_a_quorum_of_started_members() {
         let check = |members: &[(u64, bool, bool)], kind, of: pb::Member, ok: bool| {
             assert_eq!(keeps_quorum(&state(members), &change(kind, of)).is_ok(), ok, "{members:?} {kind:?}");
         };

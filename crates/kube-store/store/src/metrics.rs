@@ -1,26 +1,26 @@
 //! Counters and histograms that the store updates as it runs. [`crate::metrics_exporter`] names and exports them.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-mod calls;
+mod grpc;
 mod peers;
 
-pub use calls::{Calls, Counted};
-pub use peers::{PeerTraffic, ToPeer};
+pub use grpc::{CountedStream, GrpcMetrics};
+pub use peers::{PeerLinkMetrics, PeerTraffic};
 
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::response_op::Response;
 use crate::state::Outcome;
 
-/// A histogram of durations in seconds, from 1 ms to 8 s as etcd has them.
+/// A histogram of durations in seconds, with etcd's buckets from 1 ms to 8 s.
 #[derive(Debug)]
-pub struct Durations(Histogram);
+pub struct Durations(pub Histogram);
 
 impl Default for Durations {
     fn default() -> Durations {
@@ -32,35 +32,30 @@ impl Durations {
     pub fn observe(&self, took: Duration) {
         self.0.observe(took.as_secs_f64());
     }
-
-    /// Returns a handle to the histogram, for registration.
-    pub fn histogram(&self) -> Histogram {
-        self.0.clone()
-    }
 }
 
 /// Metrics that are updated as events occur. The others are computed from the state at each scrape.
 #[derive(Debug, Default)]
-pub struct Gauges {
-    pub syncs: Durations,
+pub struct Metrics {
+    pub wal_syncs: Durations,
     /// The operations in progress on the WAL's disk and on the checkpoint's disk.
     pub log_disk: DiskOperation,
     pub checkpoint_disk: DiskOperation,
     pub checkpoints: Durations,
-    pub calls: Calls,
+    pub calls: GrpcMetrics,
     pub peers: PeerTraffic,
     pub hashes: Durations,
-    pub hashes_of_a_revision: Durations,
+    pub revision_hashes: Durations,
     pub defragmentations: Durations,
     /// Set until the checkpoint thread takes up a Defragment request.
     pub defragmentation_pending: AtomicBool,
     pub snapshots: Durations,
     pub promotions: Counter,
     /// The number of snapshots from the leader that are being written to disk.
-    pub installing: AtomicU64,
+    pub snapshots_installing: AtomicU64,
     pub clients: Traffic,
-    pub operations: Operations,
-    pub leases: Leases,
+    pub operations: OperationCounters,
+    pub leases: LeaseCounters,
     pub failed_proposals: Counter,
     pub failed_reads: Counter,
     pub slow_reads: Counter,
@@ -68,8 +63,10 @@ pub struct Gauges {
     pub unsent_heartbeats: Counter,
     pub health_successes: Counter,
     pub health_failures: Counter,
-    disk_bytes: AtomicU64,
-    log_bytes: AtomicU64,
+    /// The size of the checkpoint file.
+    pub disk_bytes: AtomicU64,
+    /// The bytes appended to the WAL since startup.
+    pub log_bytes: AtomicU64,
 }
 
 /// The bytes received and sent on a port.
@@ -79,25 +76,23 @@ pub struct Traffic {
     pub sent: Counter,
 }
 
-/// Counts of key-value operations.
 #[derive(Debug, Default)]
-pub struct Operations {
+pub struct OperationCounters {
     pub ranges: Counter,
     pub puts: Counter,
     pub deletes: Counter,
     pub txns: Counter,
 }
 
-/// Counts of lease events.
 #[derive(Debug, Default)]
-pub struct Leases {
+pub struct LeaseCounters {
     pub granted: Counter,
     pub revoked: Counter,
     pub renewed: Counter,
     pub expired: Counter,
 }
 
-impl Operations {
+impl OperationCounters {
     /// Counts each operation of a transaction, and the transaction itself if it had more than one.
     pub fn count_txn(&self, txn: &pb::TxnResponse) {
         if self.count_nested(txn) > 1 {
@@ -126,25 +121,25 @@ impl Operations {
 pub struct DiskOperation(Mutex<Option<(Instant, Duration)>>);
 
 impl DiskOperation {
-    pub fn during<T>(&self, may_take: Duration, work: impl FnOnce() -> T) -> T {
-        *self.0.lock() = Some((Instant::now(), may_take));
+    pub fn track<T>(&self, stall_timeout: Duration, work: impl FnOnce() -> T) -> T {
+        *self.0.lock() = Some((Instant::now(), stall_timeout));
         let done = work();
         *self.0.lock() = None;
         done
     }
 
     /// Returns how long the operation has run, if it is stalled.
-    fn overdue(&self) -> Option<Duration> {
-        let (since, may_take) = (*self.0.lock())?;
-        Some(since.elapsed()).filter(|took| *took >= may_take)
+    fn stalled_for(&self) -> Option<Duration> {
+        let (since, stall_timeout) = (*self.0.lock())?;
+        Some(since.elapsed()).filter(|took| *took >= stall_timeout)
     }
 }
 
-impl Gauges {
+impl Metrics {
     /// If a disk write is stalled, returns whether it is for the log or the checkpoint, and how long it has run.
-    pub fn disk_hung(&self) -> Option<(&'static str, Duration)> {
+    pub fn stalled_disk(&self) -> Option<(&'static str, Duration)> {
         let disks = [("log", &self.log_disk), ("checkpoint", &self.checkpoint_disk)];
-        disks.into_iter().find_map(|(what, disk)| Some((what, disk.overdue()?)))
+        disks.into_iter().find_map(|(what, disk)| Some((what, disk.stalled_for()?)))
     }
 
     /// Counts the operations of an applied entry.
@@ -162,35 +157,19 @@ impl Gauges {
 
     /// Counts a proposal that failed because of the cluster's state. Errors that the request itself caused are not
     /// counted.
-    pub fn count_proposal(&self, answer: &Result<Outcome, Refusal>) {
-        use Refusal::{LeaderTransferTimedOut, NoLeader, Stopped, TimedOut, TooManyRequests};
+    pub fn count_proposal(&self, answer: &Result<Outcome, RequestError>) {
+        use RequestError::{LeaderTransferTimedOut, NoLeader, Stopped, TimedOut, TooManyRequests};
         let failed = [LeaderTransferTimedOut, NoLeader, Stopped, TimedOut, TooManyRequests];
         if answer.as_ref().is_err_and(|refusal| failed.contains(refusal)) {
             self.failed_proposals.inc();
         }
     }
 
-    pub fn count_read(&self, read: Result<(), Refusal>) {
+    pub fn count_read(&self, read: Result<(), RequestError>) {
         match read {
             Ok(()) => {}
-            Err(Refusal::TimedOut) => _ = self.slow_reads.inc(),
+            Err(RequestError::TimedOut) => _ = self.slow_reads.inc(),
             Err(_) => _ = self.failed_reads.inc(),
         }
-    }
-
-    pub fn set_log_bytes(&self, bytes: u64) {
-        self.log_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    pub fn log_bytes(&self) -> u64 {
-        self.log_bytes.load(Ordering::Relaxed)
-    }
-
-    pub fn set_disk_bytes(&self, bytes: u64) {
-        self.disk_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    pub fn disk_bytes(&self) -> u64 {
-        self.disk_bytes.load(Ordering::Relaxed)
     }
 }

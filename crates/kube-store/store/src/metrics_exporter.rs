@@ -1,4 +1,4 @@
-//! Exports [`Gauges`] and values read from the state at `/metrics`, under etcd's names where the meaning is the same.
+//! Exports [`Metrics`] and values read from the state at `/metrics`, under etcd's names where the meaning is the same.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,62 +8,43 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use crate::checkpoint::COMMIT_SECONDS;
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::convert;
-use crate::metrics::Gauges;
-use crate::shared::Shared;
+use crate::metrics::Metrics;
+use crate::shared::SharedState;
 
-pub fn register(registry: &mut Registry, shared: Arc<Shared>, quota_bytes: u64) {
-    let gauges = shared.gauges.clone();
-    registry.register(
-        "etcd_disk_wal_fsync_duration_seconds",
-        "The latency distributions of fsync called by WAL",
-        gauges.syncs.histogram(),
-    );
-    registry.register(
-        "etcd_disk_backend_commit_duration_seconds",
-        "The latency distribution of backend commits, of which each checkpoint has several",
-        COMMIT_SECONDS.clone(),
-    );
-    registry.register(
-        "kube_store_checkpoint_duration_seconds",
-        "The latency distribution of checkpoint writes",
-        gauges.checkpoints.histogram(),
-    );
-    for (name, help, durations) in [
-        ("etcd_mvcc_hash_duration_seconds", "The latency distribution of storage hash operation", &gauges.hashes),
-        (
-            "etcd_mvcc_hash_rev_duration_seconds",
-            "The latency distribution of storage hash by revision operation",
-            &gauges.hashes_of_a_revision,
-        ),
-        (
-            "etcd_disk_backend_defrag_duration_seconds",
-            "The latency distribution of backend defragmentation",
-            &gauges.defragmentations,
-        ),
-        (
-            "etcd_disk_backend_snapshot_duration_seconds",
-            "The latency distribution of backend snapshots",
-            &gauges.snapshots,
-        ),
-    ] {
-        registry.register(name, help, durations.histogram());
-    }
-    gauges.calls.register(registry);
-    gauges.peers.register(registry);
-    for (name, help, counter) in counters(&gauges) {
+pub fn register(registry: &mut Registry, shared: Arc<SharedState>, quota_bytes: u64) {
+    let metrics = shared.metrics.clone();
+    let mut add = |name, help, histogram: &Histogram| registry.register(name, help, histogram.clone());
+    let help = "The latency distributions of fsync called by WAL";
+    add("etcd_disk_wal_fsync_duration_seconds", help, &metrics.wal_syncs.0);
+    let help = "The latency distribution of backend commits, of which each checkpoint has several";
+    add("etcd_disk_backend_commit_duration_seconds", help, &COMMIT_SECONDS);
+    let help = "The latency distribution of checkpoint writes";
+    add("kube_store_checkpoint_duration_seconds", help, &metrics.checkpoints.0);
+    let help = "The latency distribution of storage hash operation";
+    add("etcd_mvcc_hash_duration_seconds", help, &metrics.hashes.0);
+    let help = "The latency distribution of storage hash by revision operation";
+    add("etcd_mvcc_hash_rev_duration_seconds", help, &metrics.revision_hashes.0);
+    let help = "The latency distribution of backend defragmentation";
+    add("etcd_disk_backend_defrag_duration_seconds", help, &metrics.defragmentations.0);
+    let help = "The latency distribution of backend snapshots";
+    add("etcd_disk_backend_snapshot_duration_seconds", help, &metrics.snapshots.0);
+    metrics.calls.register(registry);
+    metrics.peers.register(registry);
+    for (name, help, counter) in counters(&metrics) {
         registry.register(name, help, counter.clone());
     }
     registry.register_collector(Box::new(Scrape { shared, quota_bytes }));
 }
 
 /// Returns the counters. Their names omit `_total`, which the encoder appends.
-fn counters(gauges: &Gauges) -> [(&'static str, &'static str, &Counter); 15] {
-    let Gauges { clients, operations, leases, .. } = gauges;
+fn counters(metrics: &Metrics) -> [(&'static str, &'static str, &Counter); 15] {
+    let Metrics { clients, operations, leases, .. } = metrics;
     [
         (
             "etcd_network_client_grpc_received_bytes",
@@ -79,20 +60,20 @@ fn counters(gauges: &Gauges) -> [(&'static str, &'static str, &Counter); 15] {
         ("etcd_debugging_lease_revoked", "The total number of revoked leases", &leases.revoked),
         ("etcd_debugging_lease_renewed", "The number of renewed leases seen by the leader", &leases.renewed),
         ("etcd_debugging_server_lease_expired", "The total number of expired leases", &leases.expired),
-        ("etcd_server_proposals_failed", "The total number of failed proposals seen", &gauges.failed_proposals),
-        ("etcd_server_read_indexes_failed", "The total number of failed read indexes seen", &gauges.failed_reads),
-        ("etcd_server_slow_read_indexes", "The total number of read indexes that timed out", &gauges.slow_reads),
-        ("etcd_server_slow_apply", "The total number of slow apply requests", &gauges.slow_applies),
+        ("etcd_server_proposals_failed", "The total number of failed proposals seen", &metrics.failed_proposals),
+        ("etcd_server_read_indexes_failed", "The total number of failed read indexes seen", &metrics.failed_reads),
+        ("etcd_server_slow_read_indexes", "The total number of read indexes that timed out", &metrics.slow_reads),
+        ("etcd_server_slow_apply", "The total number of slow apply requests", &metrics.slow_applies),
         (
             "etcd_server_heartbeat_send_failures",
             "The total number of heartbeats dropped because a peer's send queue was full",
-            &gauges.unsent_heartbeats,
+            &metrics.unsent_heartbeats,
         ),
     ]
 }
 
 struct Scrape {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     quota_bytes: u64,
 }
 
@@ -108,10 +89,9 @@ type Gauge = (&'static str, &'static str, i64);
 impl Scrape {
     fn raft(&self) -> Vec<Gauge> {
         let status = &self.shared.status;
-        let leads = status.leader() == self.shared.member_id;
         vec![
             ("etcd_server_has_leader", "Whether or not a leader exists", i64::from(status.leader() != 0)),
-            ("etcd_server_is_leader", "Whether or not this member is a leader", i64::from(leads)),
+            ("etcd_server_is_leader", "Whether or not this member is a leader", i64::from(self.shared.is_leader())),
             ("etcd_server_is_learner", "Whether or not this member is a learner", i64::from(self.is_learner())),
             (
                 "etcd_server_proposals_committed_total",
@@ -126,7 +106,7 @@ impl Scrape {
             (
                 "etcd_server_proposals_pending",
                 "The current number of pending proposals to commit",
-                count(status.pending()),
+                signed(status.pending()),
             ),
             (
                 "etcd_server_quota_backend_bytes",
@@ -136,29 +116,29 @@ impl Scrape {
             (
                 "etcd_server_snapshot_apply_in_progress_total",
                 "1 if the server is applying the incoming snapshot. 0 if none",
-                signed(self.shared.gauges.installing.load(Ordering::Relaxed)),
+                signed(self.shared.metrics.snapshots_installing.load(Ordering::Relaxed)),
             ),
             ("os_fd_used", "The number of used file descriptors", open_files()),
             ("os_fd_limit", "The file descriptor limit", file_limit()),
             (
                 "etcd_disk_wal_write_bytes_total",
                 "Total number of bytes written in WAL",
-                signed(self.shared.gauges.log_bytes()),
+                signed(self.shared.metrics.log_bytes.load(Ordering::Relaxed)),
             ),
         ]
     }
 
     /// Counters that etcd names without `_total`.
     fn bare_counters(&self) -> [(&'static str, &'static str, &Counter); 3] {
-        let gauges = &self.shared.gauges;
+        let metrics = &self.shared.metrics;
         [
             (
                 "etcd_server_learner_promote_successes",
                 "The total number of successful learner promotions while this member is leader",
-                &gauges.promotions,
+                &metrics.promotions,
             ),
-            ("etcd_server_health_success", "The total number of successful health checks", &gauges.health_successes),
-            ("etcd_server_health_failures", "The total number of failed health checks", &gauges.health_failures),
+            ("etcd_server_health_success", "The total number of successful health checks", &metrics.health_successes),
+            ("etcd_server_health_failures", "The total number of failed health checks", &metrics.health_failures),
         ]
     }
 
@@ -195,24 +175,24 @@ impl Scrape {
         let state = self.shared.state.read();
         let kv = &state.kv;
         let compacted = convert::compact_revision(kv.compacted());
-        let in_use = count(kv.size_bytes());
+        let in_use = signed(kv.size_bytes());
         vec![
-            ("etcd_debugging_mvcc_keys_total", "Total number of keys", count(kv.live_keys())),
+            ("etcd_debugging_mvcc_keys_total", "Total number of keys", signed(kv.live_keys())),
             ("etcd_debugging_mvcc_current_revision", "The current revision of store", kv.revision()),
             ("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store", compacted),
-            ("etcd_debugging_mvcc_watcher_total", "Total number of watchers", count(self.shared.hub.watchers())),
+            ("etcd_debugging_mvcc_watcher_total", "Total number of watchers", signed(self.shared.hub.watchers())),
             (
                 "etcd_debugging_mvcc_watch_stream_total",
                 "Total number of watch streams",
-                count(self.shared.hub.streams()),
+                signed(self.shared.hub.streams()),
             ),
             ("etcd_debugging_auth_revision", "The current revision of auth store", signed(state.auth.revision())),
-            ("etcd_debugging_lease_total", "Number of leases", count(kv.leases().len())),
+            ("etcd_debugging_lease_total", "Number of leases", signed(kv.leases().len())),
             (
                 "etcd_mvcc_db_total_size_in_bytes",
                 "Total size of the underlying database physically allocated in bytes",
                 // Data that is not in a checkpoint yet also counts against the quota.
-                signed(self.shared.gauges.disk_bytes()).max(in_use),
+                signed(self.shared.metrics.disk_bytes.load(Ordering::Relaxed)).max(in_use),
             ),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
@@ -248,17 +228,13 @@ impl Collector for Scrape {
 }
 
 fn open_files() -> i64 {
-    std::fs::read_dir("/proc/self/fd").map_or(0, |files| count(files.count()))
+    std::fs::read_dir("/proc/self/fd").map_or(0, |files| signed(files.count()))
 }
 
 fn file_limit() -> i64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| signed(soft))
 }
 
-fn signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
-}
-
-fn count(value: usize) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
+fn signed(value: impl TryInto<i64>) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
 }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::task::unconstrained;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::wake_flag::WakeFlag;
 
 /// The most rounds per poll. Reading, writing and flushing take one round each.
@@ -31,7 +31,7 @@ const MAX_ROUNDS: usize = 4;
 
 type Call = BoxFuture<'static, ()>;
 
-/// Collects the calls that a connection has accepted.
+/// A hyper executor that queues a connection's calls for [`Executor::run`], instead of spawning a task for each.
 #[derive(Clone, Default)]
 pub struct Executor(Arc<Mutex<Vec<Call>>>);
 
@@ -62,12 +62,12 @@ impl Executor {
 
 /// Runs work that may take long in a separate task, so that the connection is not blocked.
 pub async fn run_in_task<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
-) -> Result<T, Refusal> {
+    work: impl FnOnce() -> Result<T, RequestError> + Send + 'static,
+) -> Result<T, RequestError> {
     match AbortOnDropHandle::new(tokio::spawn(async { work() })).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        Err(_) => Err(Refusal::Stopped),
+        Err(_) => Err(RequestError::Stopped),
     }
 }
 
@@ -80,7 +80,7 @@ struct ConnectionTask {
 
 impl ConnectionTask {
     fn poll<F: Future>(&mut self, mut connection: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.wakes.iter().for_each(WakeFlag::keep);
+        self.wakes.iter().for_each(WakeFlag::stop_forwarding);
         let [of_connection, of_calls] = &self.wakes;
         for _ in 0..MAX_ROUNDS {
             let before = self.calls.len();
@@ -97,7 +97,7 @@ impl ConnectionTask {
                 let _ = unconstrained(self.calls.by_ref().collect::<()>()).poll_unpin(&mut of_calls.context());
             }
         }
-        self.wakes.iter().for_each(|wakes| wakes.pass_on(cx.waker()));
+        self.wakes.iter().for_each(|wakes| wakes.forward_to(cx.waker()));
         Poll::Pending
     }
 }

@@ -25,17 +25,17 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<CommonName> {
 #[derive(Debug, Clone, Default)]
 pub struct PeerCertPolicy {
     /// The common name that peers must have (`--peer-cert-allowed-cn`).
-    pub only: Option<Arc<str>>,
+    pub allowed_cn: Option<Arc<str>>,
     /// Skips the check of SANs against the peer's address.
     pub skip_san_verification: bool,
 }
 
 impl PeerCertPolicy {
-    pub async fn admit(&self, certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), String> {
-        if let Some(only) = &self.only
-            && common_name(certificate).is_none_or(|name| name.0 != *only)
+    pub async fn verify(&self, certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), String> {
+        if let Some(allowed_cn) = &self.allowed_cn
+            && common_name(certificate).is_none_or(|name| name.0 != *allowed_cn)
         {
-            return Err(format!("the peer certificate's common name is not {only} (--peer-cert-allowed-cn)"));
+            return Err(format!("the peer certificate's common name is not {allowed_cn} (--peer-cert-allowed-cn)"));
         }
         if self.skip_san_verification {
             return Ok(());
@@ -72,7 +72,7 @@ async fn resolves_to(from: IpAddr, names: &[String]) -> bool {
     if names.is_empty() {
         return false;
     }
-    let reverse = async { names_of(from).await.iter().any(|called| names.iter().any(|name| covers(name, called))) };
+    let reverse = async { names_of(from).await.iter().any(|resolved| names.iter().any(|name| covers(name, resolved))) };
     let forward = async {
         for name in names.iter().filter(|name| !name.starts_with("*.")) {
             if let Ok(mut found) = tokio::net::lookup_host((name.as_str(), 0)).await
@@ -91,8 +91,8 @@ async fn resolves_to(from: IpAddr, names: &[String]) -> bool {
     }
 }
 
-fn covers(name: &str, called: &str) -> bool {
-    name.strip_prefix('*').map_or(name == called, |below| called.ends_with(below))
+fn covers(name: &str, resolved: &str) -> bool {
+    name.strip_prefix('*').map_or(name == resolved, |below| resolved.ends_with(below))
 }
 
 /// Returns all names of an address, from the hosts file or else DNS. A pod behind two Services has two names.
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_member_calls_from_where_its_certificate_is_for() {
+    async fn a_peer_must_connect_from_an_address_in_its_certificate() {
         let check = async |subject_alt_names: &[&str], from: &str, members: &PeerCertPolicy, expected: bool| {
             let names: Vec<String> = subject_alt_names.iter().map(ToString::to_string).collect();
             let mut params = CertificateParams::new(names).expect("names");
@@ -121,7 +121,7 @@ mod tests {
             let certificate = params
                 .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
                 .expect("a certificate");
-            let admitted = members.admit(certificate.der(), from.parse().expect("an address")).await;
+            let admitted = members.verify(certificate.der(), from.parse().expect("an address")).await;
             assert_eq!(admitted.is_ok(), expected, "{subject_alt_names:?} from {from}: {admitted:?}");
         };
         let all = PeerCertPolicy::default();
@@ -133,8 +133,8 @@ mod tests {
         check(&["*.invalid", "LOCALHOST"], "127.0.0.1", &all, true).await;
         check(&["elsewhere.invalid"], "127.0.0.1", &all, false).await;
         check(&["10.0.0.2"], "10.0.0.1", &PeerCertPolicy { skip_san_verification: true, ..all.clone() }, true).await;
-        check(&[], "10.0.0.1", &PeerCertPolicy { only: Some("member".into()), ..all.clone() }, true).await;
-        check(&[], "10.0.0.1", &PeerCertPolicy { only: Some("other".into()), ..all }, false).await;
+        check(&[], "10.0.0.1", &PeerCertPolicy { allowed_cn: Some("member".into()), ..all.clone() }, true).await;
+        check(&[], "10.0.0.1", &PeerCertPolicy { allowed_cn: Some("other".into()), ..all }, false).await;
         assert!(covers("*.etcd.svc", "a.etcd.svc") && !covers("*.etcd.svc", "etcd.svc") && covers("a", "a"));
     }
 }

@@ -13,9 +13,9 @@ use crate::peer;
 use crate::service::Context;
 
 /// The delay between attempts to reach a quorum.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Waits until the log is applied, and for a quorum.
+/// Retries until there is a quorum and this member has applied the log.
 pub async fn publish(config: &Config, context: &Context) -> Result<()> {
     let member = pb::Member {
         id: context.shared.member_id,
@@ -29,7 +29,7 @@ pub async fn publish(config: &Config, context: &Context) -> Result<()> {
             Ok(()) if context.shared.state.read().members.get(&member.id).is_some_and(known) => return Ok(()),
             Ok(()) => {
                 check_clocks(config, context).await?;
-                context.node.propose(Principal::Member.sign(Op::Publish(member.clone()))).await.map(drop)
+                context.node.propose(Principal::Member.attach_to(Op::Publish(member.clone()))).await.map(drop)
             }
             Err(refusal) => Err(refusal),
         };
@@ -38,7 +38,7 @@ pub async fn publish(config: &Config, context: &Context) -> Result<()> {
             // The other members may not be up yet.
             Err(why) => tracing::warn!(%why, "failed to publish this member to the cluster; waiting for quorum"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -50,5 +50,5 @@ async fn check_clocks(config: &Config, context: &Context) -> Result<()> {
     if config.joins || !begins {
         return Ok(());
     }
-    peer::assert_clocks(&context.peers, &members).await
+    peer::check_peer_clocks(&context.peers, &members).await
 }

@@ -1,5 +1,5 @@
-//! `--bump-revision-on-start`: a member cannot tell a restored copy of its data directory from the original, so it
-//! continues at a revision that no other run from that copy has used.
+//! `--bump-revision-on-start`: raises the revision at every start. A member cannot tell a restored copy of its data
+//! directory from the original, and would otherwise reuse revisions that clients have already seen.
 
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
@@ -12,7 +12,7 @@ use crate::service::Context;
 
 /// The size of a bump when the clock is behind the revision.
 const RANDOM_BUMP: Range<i64> = 1 << 32..1 << 40;
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Returns the Unix time in microseconds, which grows faster than any store writes. If the clock is behind, a random
 /// bump makes it unlikely that two runs overlap.
@@ -26,7 +26,7 @@ pub async fn run(context: &Context) -> Result<()> {
     loop {
         let current = context.shared.state.read().kv.revision();
         let revision = target(current, SystemTime::now(), rand::random_range(RANDOM_BUMP));
-        match context.node.propose(Principal::Member.sign(Op::BumpRevision(revision))).await {
+        match context.node.propose(Principal::Member.attach_to(Op::BumpRevision(revision))).await {
             Ok(_) => {
                 tracing::info!(from = current, to = revision, "bumped the revision and compacted all history");
                 // Earlier releases cannot apply this entry, but they skip what a checkpoint includes.
@@ -34,7 +34,7 @@ pub async fn run(context: &Context) -> Result<()> {
             }
             Err(error) => tracing::warn!(%error, "failed to bump the revision; retrying"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

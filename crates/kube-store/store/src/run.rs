@@ -15,20 +15,20 @@ use tokio::task::JoinSet;
 use crate::auth::Principal;
 use crate::authenticator::Authenticator;
 use crate::config::{Config, Endpoint, Tls};
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::metrics::Traffic;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::MembersResponse;
 use crate::pb::kvraft::command::Op;
-use crate::peer::{self, Connector, Identity, Joiner, Peers};
+use crate::peer::{self, Connector, Identity, JoiningMember, Peers};
 use crate::publish::publish;
-use crate::raft_node::{self, Handle, Outbound as _, RaftThread};
-use crate::server::{self, CommonNameUse, Listener, PEER_CONNECTIONS, Tuning};
+use crate::raft_node::{self, Handle, RaftThread, Transport as _};
+use crate::server::{self, CommonNameUse, ConnectionOptions, Listener, PEER_CONNECTIONS};
 use crate::service::{self, Context};
-use crate::shared::Shared;
+use crate::shared::SharedState;
 use crate::{
-    compactor, corrupt_check, data_dir, disk_reserve, disk_watch, http_endpoints, incarnations, leader_watch, lessor,
-    revision_bump,
+    compactor, corrupt_check, data_dir, disk_reserve, http_endpoints, incarnations, leader_loss, lessor, revision_bump,
+    stall_warning,
 };
 
 /// The drain timeout of the peer port. At shutdown, peer requests are short unless a peer is unresponsive.
@@ -41,39 +41,42 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let connector = Connector::new(peer_client_tls(config.peer_tls.as_ref(), &config.tls_policy)?, &config);
     let locks = data_dir::lock(&config)?;
     // Bind the ports first, so that a member that cannot use its addresses creates no data for them.
-    let clients = reserve(&config.clients)?;
-    let peer_port = reserve(&config.peers)?;
-    let metrics_port = reserve(&config.metrics)?;
+    let clients = bind(&config.clients)?;
+    let peer_port = bind(&config.peers)?;
+    let metrics_port = bind(&config.metrics)?;
     let opened = data_dir::open(&config, &locks, || find_cluster(&config, &connector)).await?;
-    let named = config.tls.as_ref().is_some_and(|tls| tls.client_cert_auth);
-    let clients =
-        listen(clients, client_tls.as_ref(), &if named { CommonNameUse::Users } else { CommonNameUse::Nothing })?;
-    let peer_port = listen(peer_port, peer_tls.as_ref(), &CommonNameUse::Peers(config.callers.clone()))?;
+    let uses_client_certs = config.tls.as_ref().is_some_and(|tls| tls.client_cert_auth);
+    let clients = listen(
+        clients,
+        client_tls.as_ref(),
+        &if uses_client_certs { CommonNameUse::Users } else { CommonNameUse::Nothing },
+    )?;
+    let peer_port = listen(peer_port, peer_tls.as_ref(), &CommonNameUse::Peers(config.peer_cert_policy.clone()))?;
     let metrics_port = listen(metrics_port, client_tls.as_ref(), &CommonNameUse::Nothing)?;
     let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
     let shared =
-        Shared::new(opened.member_id, opened.state, Authenticator::new(config.tokens.clone(), config.bcrypt_cost));
-    let shared = Arc::new(Shared { reserves: disk_reserve::Reserves::new(&reserves), ..shared });
+        SharedState::new(opened.member_id, opened.state, Authenticator::new(config.tokens.clone(), config.bcrypt_cost));
+    let shared = Arc::new(SharedState { reserves: disk_reserve::Reserves::new(&reserves), ..shared });
     let health = http_endpoints::pages(&shared, config.quota_bytes);
     let drain = CancellationToken::new();
     for Listener { listener, tls, .. } in metrics_port {
         tokio::spawn(health::serve(listener, tls, health.clone(), drain.clone()));
     }
-    let inputs = raft_node::inputs();
+    let inputs = tokio::sync::mpsc::unbounded_channel();
     let incarnations = Arc::new(incarnations::open(&config.wal_dir)?);
     let identity = Identity { cluster_id: shared.cluster_id, from: shared.member_id, incarnations };
     let raft_thread = RaftThread::start()?;
     let peer_runtime = raft_thread.runtime.clone();
-    let gauges = shared.gauges.clone();
-    let mut watching = JoinSet::new();
-    watching.spawn(async move { match disk_watch::run(&gauges).await {} });
-    watching.spawn(async move { match disk_reserve::run(reserves).await {} });
-    let peers = Peers::new(identity.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.gauges.clone());
+    let metrics = shared.metrics.clone();
+    let mut disk_tasks = JoinSet::new();
+    disk_tasks.spawn(async move { match stall_warning::run(&metrics).await {} });
+    disk_tasks.spawn(async move { match disk_reserve::run(reserves).await {} });
+    let peers = Peers::new(identity.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.metrics.clone());
     warn_if_peer_urls_differ(&config, &shared);
     let known = shared.state.read().member_list();
     peers.add_members(if known.is_empty() { &opened.peers } else { &known });
     let failed = CancellationToken::new();
-    let parts = raft_node::Parts {
+    let parts = raft_node::NodeDependencies {
         config: raft_node::Config {
             member_id: opened.member_id,
             snapshot_count: config.snapshot_count,
@@ -82,7 +85,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
             max_unsaved_bytes: raft_node::MAX_UNSAVED_BYTES,
             max_waiting_bytes: raft_node::MAX_WAITING_BYTES,
             max_applied_bytes: raft_node::MAX_APPLIED_BYTES,
-            kept: raft_node::Retention::of(config.catchup_entries),
+            retention: raft_node::Retention::of(config.catchup_entries),
         },
         tick: config.tick,
         shared: shared.clone(),
@@ -95,21 +98,23 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let peer_inputs = inputs.0.clone();
     let (node, threads) = raft_node::start(raft_thread, parts, inputs)?;
     http_endpoints::probe_before_health_checks(&health, &shared, node.clone());
-    let limits = (&config).into();
+    let config = Arc::new(config);
     let context = Context {
         shared,
         node,
-        limits,
+        config: config.clone(),
         drain: drain.clone(),
         peers: peers.clone(),
         quota: Arc::default(),
         pages: health,
     };
     // Serve peers before this member sends any request to the cluster, because a quorum may need its responses.
-    let talking = CancellationToken::new();
-    let routes = service::peer_routes(identity, &context, peer_inputs, talking.clone());
-    let bounds = (PEER_CONNECTIONS, Tuning { drain_timeout: PEER_DRAIN_TIMEOUT, ..Tuning::default() });
-    let peer_server = peer_runtime.spawn(server::serve(peer_port, routes, Traffic::default(), bounds, talking.clone()));
+    let stop_peer_server = CancellationToken::new();
+    let routes = service::peer_routes(identity, &context, peer_inputs, stop_peer_server.clone());
+    let limits =
+        (PEER_CONNECTIONS, ConnectionOptions { drain_timeout: PEER_DRAIN_TIMEOUT, ..ConnectionOptions::default() });
+    let peer_server =
+        peer_runtime.spawn(server::serve(peer_port, routes, Traffic::default(), limits, stop_peer_server.clone()));
     let served = serve(&config, &context, clients, &stop, &failed).await;
     drain.cancel();
     // Peers may still need a removed member. The Raft node ends when they no longer do.
@@ -117,7 +122,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
         tokio::select! { () = failed.cancelled() => {}, () = stop.cancelled() => {} }
     }
     let closing = tokio::task::spawn_blocking(|| threads.stop()).await.context("failed to stop the Raft threads")?;
-    talking.cancel();
+    stop_peer_server.cancel();
     peer_server.await.context("failed to stop the peer server")??;
     closing.close();
     served?;
@@ -127,7 +132,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
 }
 
 /// Warns if the advertised peer URLs differ from those in the member list, which are the ones that peers use.
-fn warn_if_peer_urls_differ(config: &Config, shared: &Shared) {
+fn warn_if_peer_urls_differ(config: &Config, shared: &SharedState) {
     let state = shared.state.read();
     let Some(member) = state.members.get(&shared.member_id) else { return };
     let sorted = |urls: &[String]| {
@@ -149,12 +154,15 @@ fn warn_if_peer_urls_differ(config: &Config, shared: &Shared) {
 
 /// Returns the members of the cluster to join, or `None` if a new cluster is to be bootstrapped.
 async fn find_cluster(config: &Config, connector: &Connector) -> Result<Option<MembersResponse>> {
-    let joiner =
-        Joiner { name: &config.name, own_urls: &config.advertise_peer_urls, initial_cluster: &config.initial_cluster };
+    let joining = JoiningMember {
+        name: &config.name,
+        own_urls: &config.advertise_peer_urls,
+        initial_cluster: &config.initial_cluster,
+    };
     if config.joins {
-        return peer::join(connector, &joiner).await.map(Some);
+        return peer::join(connector, &joining).await.map(Some);
     }
-    peer::assert_new(connector, &joiner).await.map(|()| None)
+    peer::check_new_member(connector, &joining).await.map(|()| None)
 }
 
 async fn serve(
@@ -185,13 +193,13 @@ async fn serve(
     let (shared, node) = (context.shared.clone(), context.node.clone());
     let mode = config.compaction;
     background.spawn(async move { compactor::run(mode, &shared, &node).await });
-    let (shared, election_timeout) = (context.shared.clone(), context.limits.election_timeout);
-    background.spawn(async move { match leader_watch::run(&shared, election_timeout).await {} });
-    background.spawn(expire(context.shared.clone(), context.node.clone()));
-    let ending = context.drain.clone();
-    let traffic = context.shared.gauges.clients.clone();
-    let bounds = (server::client_connections(), config.tuning);
-    let serving = server::serve(clients, service::routes(context), traffic, bounds, ending.clone());
+    let (shared, election_timeout) = (context.shared.clone(), config.election_timeout());
+    background.spawn(async move { match leader_loss::run(&shared, election_timeout).await {} });
+    background.spawn(expire_leases(context.shared.clone(), context.node.clone()));
+    let drain = context.drain.clone();
+    let traffic = context.shared.metrics.clients.clone();
+    let limits = (server::client_connections(), config.connection_options);
+    let serving = server::serve(clients, service::routes(context), traffic, limits, drain.clone());
     tokio::pin!(serving);
     daemon::notify::ready();
     tracing::info!(
@@ -208,36 +216,36 @@ async fn serve(
     }
     // This fails only if the node has already stopped.
     let _ = context.node.drain();
-    ending.cancel();
+    drain.cancel();
     serving.await
 }
 
 /// Revokes expired leases through the log. A revocation is proposed only in the term in which the lease expired,
 /// because another leader may have renewed the lease.
-async fn expire(shared: Arc<Shared>, node: Handle) {
+async fn expire_leases(shared: Arc<SharedState>, node: Handle) {
     loop {
         shared.lessor.expired().await;
         // Read the term before the leases. If a new term begins in between, the proposals are rejected and retried.
         let term = shared.status.term();
         let ids = shared.lessor.expired().await;
         // Propose concurrently, so that the revocations share WAL syncs.
-        let revoked = join_all(ids.into_iter().map(|id| end_lease(&shared, &node, term, id))).await;
+        let revoked = join_all(ids.into_iter().map(|id| revoke_lease(&shared, &node, term, id))).await;
         if let Some(error) = revoked.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "failed to revoke an expired lease; retrying");
-            tokio::time::sleep(lessor::RETRY).await;
+            tokio::time::sleep(lessor::RETRY_DELAY).await;
         }
     }
 }
 
-async fn end_lease(shared: &Shared, node: &Handle, term: u64, id: i64) -> Result<(), Refusal> {
-    let revoke = Principal::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
+async fn revoke_lease(shared: &SharedState, node: &Handle, term: u64, id: i64) -> Result<(), RequestError> {
+    let revoke = Principal::Member.attach_to(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
     match node.propose_as_leader(term, revoke).await {
         Ok(_) => {
-            shared.gauges.leases.expired.inc();
+            shared.metrics.leases.expired.inc();
             tracing::debug!(id, "lease expired");
             Ok(())
         }
-        Err(Refusal::LeaseNotFound) => Ok(()),
+        Err(RequestError::LeaseNotFound) => Ok(()),
         Err(error) => Err(error),
     }
 }
@@ -247,12 +255,10 @@ fn tls(tls: Option<&Tls>, policy: &Policy, alpn: &[&str]) -> Result<Option<Arc<S
         return Ok(None);
     };
     let cert = ReloadingCert::load(&tls.cert, &tls.key)?;
-    let clients = match &tls.ca {
-        Some(ca) => match &tls.crl {
-            Some(crl) => ClientAuth::Unrevoked { ca, crl },
-            None => ClientAuth::Required(ca),
-        },
-        None => ClientAuth::None,
+    let clients = match (&tls.ca, &tls.crl) {
+        (Some(ca), Some(crl)) => ClientAuth::Unrevoked { ca, crl },
+        (Some(ca), None) => ClientAuth::Required(ca),
+        (None, _) => ClientAuth::None,
     };
     let server = daemon::tls::server_config_under(policy, cert, clients, alpn)?;
     Ok(Some(Arc::new(server)))
@@ -271,7 +277,7 @@ fn peer_client_tls(tls: Option<&Tls>, policy: &Policy) -> Result<Option<Arc<Clie
 }
 
 /// Binds the addresses without listening on them yet.
-fn reserve(endpoints: &[Endpoint]) -> Result<Vec<(Endpoint, BoundSocket)>> {
+fn bind(endpoints: &[Endpoint]) -> Result<Vec<(Endpoint, BoundSocket)>> {
     endpoints.iter().map(|endpoint| Ok((*endpoint, BoundSocket::new(endpoint.address)?))).collect()
 }
 

@@ -36,7 +36,8 @@ use crate::write_coalescer::WriteCoalescer;
 
 /// The connection limit across all listeners of a port. Further connections are closed at once.
 const MAX_CONNECTIONS: usize = 16_384;
-/// File descriptors that are kept from clients, for the WAL, the checkpoint, peers and metrics scrapes.
+/// File descriptors that client connections may not use. They are needed for the WAL, the checkpoint, peers and metrics
+/// scrapes.
 const RESERVED_FILES: u64 = 150;
 /// The connection limit of the peer port, which is more than any cluster needs.
 pub const PEER_CONNECTIONS: usize = 48;
@@ -73,14 +74,13 @@ pub enum CommonNameUse {
     Nothing,
     /// It is the user name of requests without a token.
     Users,
-    /// It is checked against the requirements for peers.
+    /// It must match `--peer-cert-allowed-cn`, and the certificate's SANs are checked too.
     Peers(PeerCertPolicy),
 }
 
-/// The stream limit and the timeouts of connections.
 #[derive(Debug, Clone, Copy)]
-pub struct Tuning {
-    /// This is high because each watch may use its own stream.
+pub struct ConnectionOptions {
+    /// The limit of concurrent streams per connection. It is high because each watch may use its own stream.
     pub max_streams: u32,
     /// An idle connection is pinged after this interval, and closed if no reply arrives within `keepalive_timeout`.
     pub keepalive_interval: Option<Duration>,
@@ -89,9 +89,9 @@ pub struct Tuning {
     pub drain_timeout: Duration,
 }
 
-impl Default for Tuning {
-    fn default() -> Tuning {
-        Tuning {
+impl Default for ConnectionOptions {
+    fn default() -> ConnectionOptions {
+        ConnectionOptions {
             max_streams: 100_000,
             keepalive_interval: Some(Duration::from_secs(30)),
             keepalive_timeout: Duration::from_secs(20),
@@ -100,7 +100,6 @@ impl Default for Tuning {
     }
 }
 
-/// The future of a response.
 pub type Reply = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 
 /// The request handlers of a port.
@@ -133,8 +132,7 @@ pub fn larger_than(found: impl Display, limit: impl Display) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
 }
 
-/// Returns the response for an unknown service.
-pub fn unknown(request: &http::Request<Incoming>) -> Reply {
+pub fn unknown_service(request: &http::Request<Incoming>) -> Reply {
     let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
     let status = Status::unimplemented(format!("unknown service {service}"));
     refuse(status)
@@ -149,25 +147,25 @@ pub async fn serve(
     listeners: Vec<Listener>,
     routes: impl Routes,
     traffic: Traffic,
-    (max_connections, tuning): (usize, Tuning),
+    (max_connections, connection_options): (usize, ConnectionOptions),
     drain: CancellationToken,
 ) -> Result<()> {
-    let places = Arc::new(Semaphore::new(max_connections));
+    let connection_permits = Arc::new(Semaphore::new(max_connections));
     let (routes, open) = (Arc::new(routes), TaskTracker::new());
     for listener in listeners {
-        let server = Server { traffic: traffic.clone(), tuning, drain: drain.clone() };
-        open.spawn(accept(listener, routes.clone(), server, places.clone(), open.clone()));
+        let server = Server { traffic: traffic.clone(), connection_options, drain: drain.clone() };
+        open.spawn(accept(listener, routes.clone(), server, connection_permits.clone(), open.clone()));
     }
     drain.cancelled().await;
     open.close();
-    if tokio::time::timeout(tuning.drain_timeout, open.wait()).await.is_err() {
+    if tokio::time::timeout(connection_options.drain_timeout, open.wait()).await.is_err() {
         tracing::warn!("graceful shutdown timed out with connections still open");
     }
     Ok(())
 }
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit in effect.
-fn open_files() -> u64 {
+fn raise_file_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return RESERVED_FILES };
     match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
         Ok(()) => hard,
@@ -177,7 +175,7 @@ fn open_files() -> u64 {
 
 /// Raises the limit of open files, and returns the number of client connections that it allows.
 pub fn client_connections() -> usize {
-    max_connections(open_files())
+    max_connections(raise_file_limit())
 }
 
 fn max_connections(open_files: u64) -> usize {
@@ -189,7 +187,7 @@ fn max_connections(open_files: u64) -> usize {
 #[derive(Clone)]
 struct Server {
     traffic: Traffic,
-    tuning: Tuning,
+    connection_options: ConnectionOptions,
     drain: CancellationToken,
 }
 
@@ -197,7 +195,7 @@ async fn accept(
     Listener { listener, tls, names }: Listener,
     routes: Arc<impl Routes>,
     server: Server,
-    places: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     open: TaskTracker,
 ) {
     let acceptor = tls.map(TlsAcceptor::from);
@@ -211,20 +209,20 @@ async fn accept(
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let Ok(place) = places.clone().try_acquire_owned() else {
+        let Ok(permit) = connection_permits.clone().try_acquire_owned() else {
             tracing::warn!(%peer, "rejected connection: too many open connections");
             continue;
         };
         let (acceptor, names, routes, server) = (acceptor.clone(), names.clone(), routes.clone(), server.clone());
         open.spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let traffic = server.traffic.clone();
-            let shaking = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, acceptor, names, traffic));
-            let shaken = tokio::select! {
+            let handshaking = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, acceptor, names, traffic));
+            let handshaken = tokio::select! {
                 () = server.drain.cancelled() => return,
-                shaken = shaking => shaken,
+                handshaken = handshaking => handshaken,
             };
-            match shaken {
+            match handshaken {
                 Ok(Ok(connection)) => serve_connection(connection, routes, server).await,
                 Ok(Err(error)) => tracing::warn!(%peer, %error, "rejected connection"),
                 Err(_) => tracing::warn!(%peer, "rejected connection: handshake timed out"),
@@ -235,7 +233,7 @@ async fn accept(
 
 /// Serves requests on a connection until either side closes it.
 async fn serve_connection(Connection { io, name }: Connection, routes: Arc<impl Routes>, server: Server) {
-    let Server { tuning, drain, .. } = server;
+    let Server { connection_options, drain, .. } = server;
     let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         if let Some(name) = &name {
@@ -253,14 +251,14 @@ async fn serve_connection(Connection { io, name }: Connection, routes: Arc<impl 
         .http2()
         .timer(TokioTimer::new())
         .auto_date_header(false)
-        .max_concurrent_streams(tuning.max_streams)
+        .max_concurrent_streams(connection_options.max_streams)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(MAX_FRAME_BYTES)
         .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
         .max_local_error_reset_streams(MAX_RESET_STREAMS)
-        .keep_alive_interval(tuning.keepalive_interval)
-        .keep_alive_timeout(tuning.keepalive_timeout);
+        .keep_alive_interval(connection_options.keepalive_interval)
+        .keep_alive_timeout(connection_options.keepalive_timeout);
     let serving = async {
         let mut serving = pin!(builder.serve_connection(TokioIo::new(io), service));
         // Use a child token, because polling the shared one would contend for its lock.
@@ -288,7 +286,8 @@ async fn handshake(
     let from = stream.peer_addr()?.ip();
     match acceptor {
         None => {
-            let io = Box::pin(WriteCoalescer::new(AuthorityRewriter::new(stream), traffic));
+            let (reader, writer) = stream.into_split();
+            let io = Box::pin(WriteCoalescer::new(tokio::io::join(AuthorityRewriter::new(reader), writer), traffic));
             Ok(Connection { io, name: None })
         }
         Some(acceptor) => {
@@ -298,10 +297,10 @@ async fn handshake(
             let name = match (names, own) {
                 (CommonNameUse::Users, Some(own)) => common_name(&own),
                 (CommonNameUse::Peers(members), Some(own)) => {
-                    members.admit(&own, from).await.map_err(io::Error::other)?;
+                    members.verify(&own, from).await.map_err(io::Error::other)?;
                     None
                 }
-                (CommonNameUse::Peers(PeerCertPolicy { only: Some(_), .. }), None) => {
+                (CommonNameUse::Peers(PeerCertPolicy { allowed_cn: Some(_), .. }), None) => {
                     return Err(io::Error::other("the peer presented no client certificate"));
                 }
                 _ => None,
@@ -331,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_leave_files_for_the_rest() {
+    fn the_connection_limit_reserves_file_descriptors() {
         let check = |files: u64, expected: usize| assert_eq!(max_connections(files), expected, "{files} files");
         check(256, 106);
         check(1_024, 874);
@@ -341,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_message_is_refused_in_gos_words() {
+    fn an_oversized_message_gets_grpc_gos_error() {
         let tonics = "Error, decoded message length too large: found 2097160 bytes, the limit is: 2097152 bytes";
         let told = too_large(&Status::out_of_range(tonics)).expect("known words");
         assert_eq!(told.code(), tonic::Code::ResourceExhausted);
@@ -373,8 +372,10 @@ mod tests {
         let listener = Listener { listener, tls: None, names: CommonNameUse::Nothing };
         let (drain, asked) = (CancellationToken::new(), Arc::new(tokio::sync::Notify::new()));
         let drain_timeout = Duration::from_millis(50);
-        let tuning = Tuning { keepalive_interval: None, drain_timeout, ..Tuning::default() };
-        let serving = serve(vec![listener], Silent(asked.clone()), Traffic::default(), (1, tuning), drain.clone());
+        let connection_options =
+            ConnectionOptions { keepalive_interval: None, drain_timeout, ..ConnectionOptions::default() };
+        let serving =
+            serve(vec![listener], Silent(asked.clone()), Traffic::default(), (1, connection_options), drain.clone());
         let serving = tokio::spawn(serving);
         let mut client = TcpStream::connect(address).await.expect("it listens");
         client.write_all(GET_ROOT).await.expect("sent");

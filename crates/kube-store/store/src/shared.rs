@@ -9,69 +9,73 @@ use tokio::sync::watch;
 
 use crate::authenticator::Authenticator;
 use crate::disk_reserve::Reserves;
-use crate::error::Refusal;
-use crate::hub::Hub;
+use crate::error::RequestError;
 use crate::lessor::{Lessor, Renewal};
-use crate::metrics::Gauges;
+use crate::metrics::Metrics;
 use crate::pb::etcdserverpb as pb;
 use crate::state::State;
+use crate::watch_hub::WatchHub;
 
-pub struct Shared {
+pub struct SharedState {
     pub cluster_id: u64,
     pub member_id: u64,
     pub state: RwLock<State>,
-    pub hub: Hub,
+    pub hub: WatchHub,
     pub lessor: Lessor,
     pub authenticator: Authenticator,
     pub status: Status,
-    pub gauges: Arc<Gauges>,
+    pub metrics: Arc<Metrics>,
     pub reserves: Reserves,
     /// Whether there has been no leader for so long that streams which require one must fail.
     pub leaderless: watch::Sender<bool>,
 }
 
-impl Shared {
-    pub fn new(member_id: u64, state: State, authenticator: Authenticator) -> Shared {
-        authenticator.adopt(&state.auth);
-        Shared {
+impl SharedState {
+    pub fn new(member_id: u64, state: State, authenticator: Authenticator) -> SharedState {
+        authenticator.reset_to(&state.auth);
+        SharedState {
             authenticator,
             cluster_id: state.cluster_id,
             member_id,
-            hub: Hub::new(state.kv.revision()),
+            hub: WatchHub::new(state.kv.revision()),
             lessor: Lessor::default(),
             status: Status::default(),
-            gauges: Arc::default(),
+            metrics: Arc::default(),
             reserves: Reserves::default(),
             leaderless: watch::Sender::default(),
             state: RwLock::new(state),
         }
     }
 
-    /// Whether a write of this size must be refused for lack of disk space. Only a sole member refuses. One of several
-    /// must store what the others commit, so it exits and leaves the clients to them.
+    /// Whether a write of this size must be refused for lack of disk space. Only a single-member cluster refuses
+    /// writes. In a larger one, a member must store whatever the others commit, so it exits instead and its clients
+    /// fail over.
     pub fn is_disk_full(&self, bytes: usize) -> bool {
         let is_sole_member = self.state.read().members.len() == 1;
-        is_sole_member && self.reserves.are_used_up(bytes)
+        is_sole_member && self.reserves.are_exhausted(bytes)
     }
 
-    /// Returns the header of a response at `revision`.
+    pub fn is_leader(&self) -> bool {
+        self.status.leader() == self.member_id
+    }
+
     pub fn header(&self, revision: i64) -> pb::ResponseHeader {
         let (cluster_id, member_id) = (self.cluster_id, self.member_id);
         pb::ResponseHeader { cluster_id, member_id, revision, raft_term: self.status.term() }
     }
 
     /// Fills in a header that has only the revision.
-    pub fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
+    pub fn fill_header(&self, header: &mut Option<pb::ResponseHeader>) {
         *header = Some(self.header(header.as_ref().map_or(0, |h| h.revision)));
     }
 
-    pub fn header_now(&self) -> Option<pb::ResponseHeader> {
+    pub fn current_header(&self) -> Option<pb::ResponseHeader> {
         Some(self.header(self.state.read().kv.revision()))
     }
 
     /// Renews a lease without contacting a quorum and returns its TTL. Returns `None` if the lease is unknown or this
     /// member's leadership was not confirmed recently.
-    pub fn renew_if_confirmed(&self, id: i64) -> Option<Result<i64, Refusal>> {
+    pub fn renew_if_confirmed(&self, id: i64) -> Option<Result<i64, RequestError>> {
         let state = self.state.read();
         let ttl = state.kv.leases().get(id)?.ttl_seconds;
         self.lessor.keep_alive_if_confirmed(id, ttl).map(|kept| renewal(kept, ttl))
@@ -79,7 +83,7 @@ impl Shared {
 
     /// Renews a lease and returns its TTL, or 0 if it does not exist. The caller must have completed a ReadIndex
     /// request, so that the state includes every earlier revocation.
-    pub fn renew_here(&self, id: i64) -> Result<i64, Refusal> {
+    pub fn renew_locally(&self, id: i64) -> Result<i64, RequestError> {
         let ttl = self.state.read().kv.leases().get(id).map_or(0, |lease| lease.ttl_seconds);
         if ttl == 0 {
             return Ok(0);
@@ -88,11 +92,11 @@ impl Shared {
     }
 }
 
-fn renewal(kept: Renewal, ttl: i64) -> Result<i64, Refusal> {
+fn renewal(kept: Renewal, ttl: i64) -> Result<i64, RequestError> {
     match kept {
         Renewal::Renewed => Ok(ttl),
-        Renewal::Expired => Err(Refusal::TimedOut),
-        Renewal::NotLeader => Err(Refusal::NotLeader),
+        Renewal::Expired => Err(RequestError::TimedOut),
+        Renewal::NotLeader => Err(RequestError::NotLeader),
     }
 }
 
@@ -108,11 +112,11 @@ pub struct Status {
     voter: AtomicBool,
     /// This member was permanently removed from the cluster.
     removed: AtomicBool,
-    /// This member is the only voter, and its applied state is the latest.
-    alone: AtomicBool,
+    /// This member is the only member and the leader, and has applied all committed entries.
+    can_skip_read_index: AtomicBool,
     failed: AtomicBool,
     /// Proposals are paused until a checkpoint finishes.
-    held: AtomicBool,
+    writes_paused: AtomicBool,
     /// The linearizable read of the last health check failed.
     unreadable: AtomicBool,
 }
@@ -138,13 +142,13 @@ impl Status {
         self.removed.load(Ordering::Relaxed)
     }
 
-    pub fn set_alone(&self, alone: bool) {
-        self.alone.store(alone, Ordering::Release);
+    pub fn set_can_skip_read_index(&self, can_skip_read_index: bool) {
+        self.can_skip_read_index.store(can_skip_read_index, Ordering::Release);
     }
 
     /// Returns whether a local read is linearizable without a ReadIndex request.
-    pub fn is_alone(&self) -> bool {
-        self.alone.load(Ordering::Acquire)
+    pub fn can_skip_read_index(&self) -> bool {
+        self.can_skip_read_index.load(Ordering::Acquire)
     }
 
     pub fn set_pending(&self, pending: usize) {
@@ -160,12 +164,12 @@ impl Status {
     }
 
     /// Returns whether the value changed.
-    pub fn set_held(&self, held: bool) -> bool {
-        self.held.swap(held, Ordering::Relaxed) != held
+    pub fn set_writes_paused(&self, writes_paused: bool) -> bool {
+        self.writes_paused.swap(writes_paused, Ordering::Relaxed) != writes_paused
     }
 
-    pub fn is_held(&self) -> bool {
-        self.held.load(Ordering::Relaxed)
+    pub fn are_writes_paused(&self) -> bool {
+        self.writes_paused.load(Ordering::Relaxed)
     }
 
     #[cfg(test)]

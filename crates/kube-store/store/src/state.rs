@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mvcc::{KeyValue, Revision};
 use raft::prelude::ConfState;
+use raftlog::EntryId;
 
 use crate::auth::{self, Effect, Principal};
 use crate::convert;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, command::Op};
 
@@ -18,16 +19,9 @@ use crate::pb::kvraft::{self, command::Op};
 /// timeout.
 const MIN_LEASE_TTL_SECONDS: i64 = 2;
 
-/// The last log entry that the state contains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Applied {
-    pub index: u64,
-    pub term: u64,
-}
-
 /// The log of a new cluster starts after this entry. A joining member, whose log is empty, is therefore always sent a
 /// snapshot. It needs one, because no entry records the initial members.
-pub const BOOTSTRAP_ENTRY: Applied = Applied { index: 1, term: 1 };
+pub const BOOTSTRAP_ENTRY: EntryId = EntryId { index: 1, term: 1 };
 
 #[derive(Debug, Default)]
 pub struct State {
@@ -36,11 +30,12 @@ pub struct State {
     pub members: BTreeMap<u64, pb::Member>,
     /// The IDs of removed members, which cannot be added again.
     pub removed: BTreeSet<u64>,
-    /// Member and alarm type.
+    /// The raised alarms, as member ID and `AlarmType`.
     pub alarms: BTreeSet<(u64, i32)>,
     pub auth: auth::Store,
     pub conf: ConfState,
-    pub applied: Applied,
+    /// The last log entry that the state contains.
+    pub applied: EntryId,
 }
 
 /// The result of a command.
@@ -60,7 +55,7 @@ pub enum Outcome {
 
 impl State {
     /// Returns the initial state of a bootstrap member.
-    pub fn founded(bootstrap: kvraft::Bootstrap) -> State {
+    pub fn bootstrapped(bootstrap: kvraft::Bootstrap) -> State {
         let members: BTreeMap<_, _> = bootstrap.members.into_iter().map(|m| (m.id, m)).collect();
         let voters = members.values().filter(|m| !m.is_learner).map(|m| m.id).collect();
         State {
@@ -79,37 +74,37 @@ impl State {
 
     /// Returns whether a member's removal is complete. In a joint configuration, a removed member still votes until
     /// Raft leaves that configuration.
-    pub fn is_gone(&self, id: u64) -> bool {
+    pub fn is_fully_removed(&self, id: u64) -> bool {
         self.removed.contains(&id) && !self.conf.voters_outgoing.contains(&id)
     }
 
     /// Checks that the member exists and that its new peer URLs are free.
-    pub fn check_member_update(&self, member: &pb::Member) -> Result<(), Refusal> {
+    pub fn check_member_update(&self, member: &pb::Member) -> Result<(), RequestError> {
         if !self.members.contains_key(&member.id) {
-            return Err(Refusal::MemberNotFound);
+            return Err(RequestError::MemberNotFound);
         }
         self.check_peer_urls(member)
     }
 
     /// Checks that no other member uses one of this member's peer URLs.
-    pub fn check_peer_urls(&self, member: &pb::Member) -> Result<(), Refusal> {
+    pub fn check_peer_urls(&self, member: &pb::Member) -> Result<(), RequestError> {
         let others = self.members.values().filter(|m| m.id != member.id);
         let taken = others.flat_map(|m| &m.peer_ur_ls).any(|url| member.peer_ur_ls.contains(url));
-        if taken { Err(Refusal::PeerUrlExists) } else { Ok(()) }
+        if taken { Err(RequestError::PeerUrlExists) } else { Ok(()) }
     }
 
     /// Authorizes and applies a command.
-    pub fn apply(&mut self, op: Op) -> Result<Outcome, Refusal> {
-        let (principal, op) = auth::attribution(op);
+    pub fn apply(&mut self, op: Op) -> Result<Outcome, RequestError> {
+        let (principal, op) = auth::split_principal(op);
         self.check_corrupt_alarm(&op)?;
         self.check_space(&op)?;
         self.authorize(&principal, &op)?;
         Ok(match op {
-            Op::Put(r) => Outcome::Put(convert::put_response(&self.kv.put(convert::put(own_put(r)))?)),
+            Op::Put(r) => Outcome::Put(convert::put_response(&self.kv.put(convert::put(detach_put(r)))?)),
             Op::DeleteRange(r) => {
                 Outcome::DeleteRange(convert::delete_response(&self.kv.delete_range(&convert::delete(r))))
             }
-            Op::Txn(r) => Outcome::Txn(convert::txn_response(&self.kv.txn(convert::txn(own_txn(r))?)?)),
+            Op::Txn(r) => Outcome::Txn(convert::txn_response(&self.kv.txn(convert::txn(detach_txn(r))?)?)),
             Op::Compaction(r) => self.compact(&r)?,
             Op::BumpRevision(revision) => {
                 self.kv.bump(revision)?;
@@ -129,21 +124,21 @@ impl State {
                 Outcome::Published
             }
             Op::Auth(change) => Outcome::Auth(self.change_auth(change)?),
-            Op::Attributed(_) => unreachable!("only plain commands are signed"),
+            Op::Attributed(_) => unreachable!("decoding rejects nested principals"),
             Op::MemberUpdate(member) => {
                 self.check_member_update(&member)?;
-                let known = self.members.get_mut(&member.id).ok_or(Refusal::MemberNotFound)?;
+                let known = self.members.get_mut(&member.id).ok_or(RequestError::MemberNotFound)?;
                 known.peer_ur_ls = member.peer_ur_ls;
                 Outcome::Members(self.member_list())
             }
             // A membership change is valid only as the context of a Raft configuration change, which the Raft node
             // applies.
-            Op::MemberChange(_) => return Err(Refusal::MemberNotFound),
+            Op::MemberChange(_) => return Err(RequestError::MemberNotFound),
         })
     }
 
     /// Rejects writes while the CORRUPT alarm is raised, because members with different data would diverge further.
-    fn check_corrupt_alarm(&self, op: &Op) -> Result<(), Refusal> {
+    fn check_corrupt_alarm(&self, op: &Op) -> Result<(), RequestError> {
         let writes = match op {
             Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Compaction(_) => true,
             Op::LeaseGrant(_) | Op::LeaseRevoke(_) => true,
@@ -151,18 +146,18 @@ impl State {
             // A member that cannot apply these does not start, so the alarm could not be disarmed.
             Op::Publish(_) | Op::BumpRevision(_) | Op::Attributed(_) => false,
         };
-        if writes && self.is_raised(pb::AlarmType::Corrupt) { Err(Refusal::Corrupt) } else { Ok(()) }
+        if writes && self.has_alarm(pb::AlarmType::Corrupt) { Err(RequestError::Corrupt) } else { Ok(()) }
     }
 
     /// Rejects writes that follow a NOSPACE alarm in the log. They may have passed the quota check before the alarm was
     /// applied.
-    fn check_space(&self, op: &Op) -> Result<(), Refusal> {
-        if !self.is_raised(pb::AlarmType::Nospace) {
+    fn check_space(&self, op: &Op) -> Result<(), RequestError> {
+        if !self.has_alarm(pb::AlarmType::Nospace) {
             return Ok(());
         }
         match op {
-            Op::Put(_) | Op::LeaseGrant(_) => Err(Refusal::NoSpace),
-            Op::Txn(r) if put_bytes(r) > 0 => Err(Refusal::NoSpace),
+            Op::Put(_) | Op::LeaseGrant(_) => Err(RequestError::NoSpace),
+            Op::Txn(r) if put_bytes(r) > 0 => Err(RequestError::NoSpace),
             _ => Ok(()),
         }
     }
@@ -176,7 +171,7 @@ impl State {
             Op::Put(r) => guard.put(r, leases),
             Op::DeleteRange(r) => guard.delete(r),
             Op::Txn(r) => guard.txn(r, leases),
-            Op::LeaseGrant(_) => guard.identified(),
+            Op::LeaseGrant(_) => guard.authenticated(),
             Op::LeaseRevoke(r) => guard.write_attached(leases.get(r.id)),
             // Compactions and alarms affect all users.
             Op::Compaction(_) | Op::BumpRevision(_) | Op::Alarm(_) => guard.admin(),
@@ -188,7 +183,7 @@ impl State {
     }
 
     fn change_auth(&mut self, change: kvraft::AuthChange) -> Result<Effect, auth::Error> {
-        let change = change.change.expect("whoever decoded the command looked inside");
+        let change = change.change.expect("decoding rejects an empty auth change");
         self.auth.apply(change, self.applied.index)
     }
 
@@ -196,7 +191,7 @@ impl State {
         convert::revision_header(self.kv.revision())
     }
 
-    fn compact(&mut self, r: &pb::CompactionRequest) -> Result<Outcome, Refusal> {
+    fn compact(&mut self, r: &pb::CompactionRequest) -> Result<Outcome, RequestError> {
         // Compacting to revision 0 before any other compaction is a no-op.
         if r.revision != 0 || self.kv.compacted() != 0 {
             self.kv.compact(r.revision)?;
@@ -204,7 +199,7 @@ impl State {
         Ok(Outcome::Compaction(pb::CompactionResponse { header: self.header() }))
     }
 
-    fn grant(&mut self, r: &pb::LeaseGrantRequest) -> Result<Outcome, Refusal> {
+    fn grant(&mut self, r: &pb::LeaseGrantRequest) -> Result<Outcome, RequestError> {
         let ttl = r.ttl.max(MIN_LEASE_TTL_SECONDS);
         self.kv.grant(r.id, ttl)?;
         let error = String::new();
@@ -229,11 +224,11 @@ impl State {
     }
 
     /// Whether any member has raised an alarm.
-    pub fn is_raised(&self, alarm: pb::AlarmType) -> bool {
+    pub fn has_alarm(&self, alarm: pb::AlarmType) -> bool {
         self.alarms.iter().any(|(_, raised)| *raised == i32::from(alarm))
     }
 
-    /// Returns everything except the records, for a checkpoint or a snapshot.
+    /// Returns the header of a checkpoint or a snapshot: the whole state except the key-value records.
     pub fn head(&self) -> kvraft::Head {
         let leases = self.kv.leases().iter().map(|(id, lease)| kvraft::Lease { id, ttl: lease.ttl_seconds });
         let alarms =
@@ -263,7 +258,7 @@ impl State {
         records: impl IntoIterator<Item = (Revision, KeyValue)>,
     ) -> Result<State, mvcc::Error> {
         let leases = head.leases.iter().map(|lease| (lease.id, lease.ttl));
-        let kv = mvcc::Store::compressed().restored(head.revision, head.compact_revision, leases, records)?;
+        let kv = mvcc::Store::compressed().restore(head.revision, head.compact_revision, leases, records)?;
         Ok(State::assemble(head, kv))
     }
 
@@ -273,20 +268,20 @@ impl State {
         records: impl IntoIterator<Item = (Revision, mvcc::Record)>,
     ) -> Result<State, mvcc::Error> {
         let leases = head.leases.iter().map(|lease| (lease.id, lease.ttl));
-        let kv = mvcc::Store::from_records(head.revision, head.compact_revision, leases, records)?;
+        let kv = mvcc::Store::compressed().restore_records(head.revision, head.compact_revision, leases, records)?;
         Ok(State::assemble(head, kv))
     }
 
     fn assemble(head: kvraft::Head, kv: mvcc::Store) -> State {
         State {
-            conf: conf_of(&head),
+            conf: conf_state_of(&head),
             removed: head.removed.iter().copied().collect(),
             cluster_id: head.cluster_id,
             kv,
             members: head.members.into_iter().map(|m| (m.id, m)).collect(),
             auth: auth::Store::restore(head.auth),
             alarms: head.alarms.into_iter().map(|a| (a.member_id, a.alarm)).collect(),
-            applied: Applied { index: head.applied_index, term: head.applied_term },
+            applied: EntryId { index: head.applied_index, term: head.applied_term },
         }
     }
 }
@@ -303,8 +298,8 @@ pub fn put_bytes(r: &pb::TxnRequest) -> usize {
     success.max(failure)
 }
 
-/// Returns the Raft configuration that is stored in a head.
-pub fn conf_of(head: &kvraft::Head) -> ConfState {
+/// Returns the Raft configuration in the header of a checkpoint or a snapshot.
+pub fn conf_state_of(head: &kvraft::Head) -> ConfState {
     ConfState {
         voters: head.voters.clone(),
         learners: head.learners.clone(),
@@ -316,22 +311,22 @@ pub fn conf_of(head: &kvraft::Head) -> ConfState {
 
 /// Copies a key or value that will be stored. It is a slice of a network buffer or a log entry, which a small key would
 /// otherwise keep alive.
-fn own(bytes: &mut Bytes) {
+fn detach(bytes: &mut Bytes) {
     *bytes = Bytes::copy_from_slice(bytes);
 }
 
-fn own_put(mut r: pb::PutRequest) -> pb::PutRequest {
-    own(&mut r.key);
-    own(&mut r.value);
+fn detach_put(mut r: pb::PutRequest) -> pb::PutRequest {
+    detach(&mut r.key);
+    detach(&mut r.value);
     r
 }
 
-fn own_txn(mut r: pb::TxnRequest) -> pb::TxnRequest {
+fn detach_txn(mut r: pb::TxnRequest) -> pb::TxnRequest {
     use pb::request_op::Request;
     for op in r.success.iter_mut().chain(&mut r.failure) {
         op.request = op.request.take().map(|request| match request {
-            Request::RequestPut(r) => Request::RequestPut(own_put(r)),
-            Request::RequestTxn(r) => Request::RequestTxn(own_txn(r)),
+            Request::RequestPut(r) => Request::RequestPut(detach_put(r)),
+            Request::RequestTxn(r) => Request::RequestTxn(detach_txn(r)),
             other => other,
         });
     }
@@ -370,12 +365,12 @@ mod tests {
             state.kv.grant(7, 10).expect("a new lease");
             let put = mvcc::Put { key: "key".into(), lease: 7, ..mvcc::Put::default() };
             state.kv.put(put).expect("a plain put");
-            let command = kvraft::Command { op: Some(principal(&state).sign(op.clone())) };
+            let command = kvraft::Command { op: Some(principal(&state).attach_to(op.clone())) };
             let logged = kvraft::Command::decode(&command.encode_to_vec()[..]).expect("just encoded");
             assert_eq!(logged, command);
             state.apply(logged.op.expect("just encoded")).map(|_| ())
         };
-        let refused = |expected: Result<(), Error>| expected.map_err(Refusal::Auth);
+        let refused = |expected: Result<(), Error>| expected.map_err(RequestError::Auth);
         assert_eq!(answer(&|_| Principal::Anonymous), refused(nobody), "nobody: {op:?}");
         assert_eq!(answer(&|state| principal("ann", state)), refused(ann), "ann: {op:?}");
         assert_eq!(answer(&|state| principal(ROOT, state)), Ok(()), "root: {op:?}");
@@ -383,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_judged_when_it_is_applied() {
+    fn a_command_is_authorized_when_it_is_applied() {
         let (nobody, denied) = (Err(Error::UserEmpty), Err(Error::PermissionDenied));
         let key = || Bytes::from("key");
         check(&Op::Put(pb::PutRequest { key: key(), ..Default::default() }), nobody, denied);
@@ -401,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_corrupt_cluster_takes_no_writes_until_the_alarm_is_taken_back() {
+    fn writes_are_rejected_until_the_corrupt_alarm_is_disarmed() {
         use pb::alarm_request::AlarmAction;
         let alarm = |action: AlarmAction| pb::AlarmRequest {
             action: action.into(),
@@ -422,7 +417,7 @@ mod tests {
         let mut state = State::default();
         state.apply(Op::Alarm(alarm(AlarmAction::Activate))).expect("alarms can be raised");
         for write in writes() {
-            assert_eq!(state.apply(write).map(|_| ()), Err(Refusal::Corrupt));
+            assert_eq!(state.apply(write).map(|_| ()), Err(RequestError::Corrupt));
         }
         state.apply(Op::Alarm(alarm(AlarmAction::Deactivate))).expect("and taken back");
         for write in writes() {
@@ -454,13 +449,13 @@ mod tests {
             (txn(Request::RequestDeleteRange(delete)), false),
         ] {
             let refused = state.apply(op.clone()).err();
-            assert_eq!(refused, adds.then_some(Refusal::NoSpace), "{op:?}");
+            assert_eq!(refused, adds.then_some(RequestError::NoSpace), "{op:?}");
         }
     }
 
     /// As in etcd, disarming must name each member.
     #[test]
-    fn an_alarm_is_a_members() {
+    fn an_alarm_belongs_to_one_member() {
         use pb::alarm_request::AlarmAction::{Activate, Deactivate, Get};
         let kind = i32::from(pb::AlarmType::Nospace);
         let mut state = State::default();

@@ -5,40 +5,40 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use mvcc::KeyRange;
 
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::request_op::Request;
 
 /// The deepest nesting of transactions. prost decodes at most 100 nested messages, and a log entry adds a few levels.
 const MAX_TXN_DEPTH: usize = 44;
 
-pub fn range(r: &pb::RangeRequest) -> Result<(), Refusal> {
+pub fn range(r: &pb::RangeRequest) -> Result<(), RequestError> {
     if r.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(RequestError::EmptyKey);
     }
     let known = pb::range_request::SortOrder::try_from(r.sort_order).is_ok()
         && pb::range_request::SortTarget::try_from(r.sort_target).is_ok();
-    if known { Ok(()) } else { Err(Refusal::InvalidSortOption) }
+    if known { Ok(()) } else { Err(RequestError::InvalidSortOption) }
 }
 
-pub fn put(r: &pb::PutRequest) -> Result<(), Refusal> {
+pub fn put(r: &pb::PutRequest) -> Result<(), RequestError> {
     if r.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(RequestError::EmptyKey);
     }
     if r.ignore_value && !r.value.is_empty() {
-        return Err(Refusal::ValueProvided);
+        return Err(RequestError::ValueProvided);
     }
     if r.ignore_lease && r.lease != 0 {
-        return Err(Refusal::LeaseProvided);
+        return Err(RequestError::LeaseProvided);
     }
     Ok(())
 }
 
-pub fn delete(r: &pb::DeleteRangeRequest) -> Result<(), Refusal> {
-    if r.key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
+pub fn delete(r: &pb::DeleteRangeRequest) -> Result<(), RequestError> {
+    if r.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
 }
 
-pub fn txn(r: &pb::TxnRequest, max_ops: usize) -> Result<(), Refusal> {
+pub fn txn(r: &pb::TxnRequest, max_ops: usize) -> Result<(), RequestError> {
     txn_ops(r, max_ops, MAX_TXN_DEPTH)?;
     written(&r.success)?;
     written(&r.failure)?;
@@ -47,12 +47,12 @@ pub fn txn(r: &pb::TxnRequest, max_ops: usize) -> Result<(), Refusal> {
 
 /// Checks the limit on operations across nested transactions. Each level subtracts its longest list from the limit of
 /// the next.
-fn txn_ops(r: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Refusal> {
+fn txn_ops(r: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), RequestError> {
     let longest = r.compare.len().max(r.success.len()).max(r.failure.len());
-    let left = max_ops.checked_sub(longest).ok_or(Refusal::TooManyOps)?;
-    let depth = depth.checked_sub(1).ok_or(Refusal::TooManyOps)?;
+    let left = max_ops.checked_sub(longest).ok_or(RequestError::TooManyOps)?;
+    let depth = depth.checked_sub(1).ok_or(RequestError::TooManyOps)?;
     if r.compare.iter().any(|c| c.key.is_empty()) {
-        return Err(Refusal::EmptyKey);
+        return Err(RequestError::EmptyKey);
     }
     for op in r.success.iter().chain(&r.failure) {
         match &op.request {
@@ -60,7 +60,7 @@ fn txn_ops(r: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Refus
             Some(Request::RequestPut(r)) => put(r)?,
             Some(Request::RequestDeleteRange(r)) => delete(r)?,
             Some(Request::RequestTxn(r)) => txn_ops(r, left, depth)?,
-            None => return Err(Refusal::KeyNotFound),
+            None => return Err(RequestError::KeyNotFound),
         }
     }
     Ok(())
@@ -81,7 +81,7 @@ impl Written {
 
 /// Rejects a list that could write one key twice, whichever branches its nested transactions take. The two branches of
 /// one transaction may write the same key.
-fn written(ops: &[pb::RequestOp]) -> Result<Written, Refusal> {
+fn written(ops: &[pb::RequestOp]) -> Result<Written, RequestError> {
     let mut all = Written::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(r)) = &op.request {
@@ -95,24 +95,24 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written, Refusal> {
     }
     for op in ops {
         if let Some(Request::RequestTxn(r)) = &op.request {
-            nested(&mut all, written(&r.success)?, written(&r.failure)?)?;
+            add_nested(&mut all, written(&r.success)?, written(&r.failure)?)?;
         }
     }
     for op in ops {
         if let Some(Request::RequestPut(r)) = &op.request
             && (all.deletes(&r.key) || !all.puts.insert(r.key.clone()))
         {
-            return Err(Refusal::DuplicateKey);
+            return Err(RequestError::DuplicateKey);
         }
     }
     Ok(all)
 }
 
-fn nested(all: &mut Written, success: Written, failure: Written) -> Result<(), Refusal> {
-    let clashes = |all: &Written, key: &Bytes| all.puts.contains(key) || all.deletes(key);
+fn add_nested(all: &mut Written, success: Written, failure: Written) -> Result<(), RequestError> {
+    let conflicts = |all: &Written, key: &Bytes| all.puts.contains(key) || all.deletes(key);
     let branches = success.puts.union(&failure.puts);
-    if branches.clone().any(|key| clashes(all, key)) {
-        return Err(Refusal::DuplicateKey);
+    if branches.clone().any(|key| conflicts(all, key)) {
+        return Err(RequestError::DuplicateKey);
     }
     all.puts.extend(branches.cloned());
     all.deletes.extend(success.deletes);
@@ -144,14 +144,14 @@ mod tests {
         pb::RequestOp { request: Some(Request::RequestTxn(r)) }
     }
 
-    fn check(success: Vec<pb::RequestOp>, expected: Result<(), Refusal>) {
+    fn check(success: Vec<pb::RequestOp>, expected: Result<(), RequestError>) {
         let r = pb::TxnRequest { success, ..Default::default() };
         assert_eq!(txn(&r, 3), expected, "{r:?}");
     }
 
     #[test]
     fn transactions() {
-        let duplicate = Err(Refusal::DuplicateKey);
+        let duplicate = Err(RequestError::DuplicateKey);
         check(vec![put_op("a"), put_op("b")], Ok(()));
         check(vec![put_op("a"), put_op("a")], duplicate);
         check(vec![put_op("a"), delete_op("a", "")], duplicate);
@@ -164,10 +164,10 @@ mod tests {
         check(vec![delete_op("a", "\0"), put_op("b")], Ok(()));
         check(vec![delete_op("a", "\0"), txn_op(vec![put_op("c")], vec![])], Ok(()));
         check(vec![txn_op(vec![delete_op("a", "c")], vec![]), put_op("b")], duplicate);
-        check(vec![put_op("")], Err(Refusal::EmptyKey));
-        check(vec![put_op("a"), put_op("b"), put_op("c"), put_op("d")], Err(Refusal::TooManyOps));
+        check(vec![put_op("")], Err(RequestError::EmptyKey));
+        check(vec![put_op("a"), put_op("b"), put_op("c"), put_op("d")], Err(RequestError::TooManyOps));
         let two = || vec![put_op("c"), put_op("d")];
-        check(vec![put_op("a"), txn_op(two(), vec![])], Err(Refusal::TooManyOps));
+        check(vec![put_op("a"), txn_op(two(), vec![])], Err(RequestError::TooManyOps));
         check(vec![txn_op(two(), vec![])], Ok(()));
     }
 
@@ -178,11 +178,11 @@ mod tests {
             let op = (1..depth).fold(put_op("a"), |op, _| txn_op(vec![op], vec![]));
             pb::TxnRequest { success: vec![op], ..Default::default() }
         };
-        assert_eq!(txn(&nested(MAX_TXN_DEPTH + 1), 1_000), Err(Refusal::TooManyOps));
+        assert_eq!(txn(&nested(MAX_TXN_DEPTH + 1), 1_000), Err(RequestError::TooManyOps));
         let deepest = nested(MAX_TXN_DEPTH);
         assert_eq!(txn(&deepest, 1_000), Ok(()));
         let caller = crate::auth::Caller { user: "ann".to_owned(), revision: 1 };
-        let op = crate::auth::Principal::User(caller).sign(Op::Txn(deepest));
+        let op = crate::auth::Principal::User(caller).attach_to(Op::Txn(deepest));
         let command = Command { op: Some(op) };
         assert_eq!(Command::decode(&command.encode_to_vec()[..]), Ok(command));
     }

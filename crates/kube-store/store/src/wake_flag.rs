@@ -40,7 +40,7 @@ impl WakeFlag {
     }
 
     /// Stops forwarding wake-ups to the task.
-    pub fn keep(&self) {
+    pub fn stop_forwarding(&self) {
         self.flag.task.take();
     }
 
@@ -50,7 +50,7 @@ impl WakeFlag {
     }
 
     /// Forwards future wake-ups to `task`, and wakes it now if one is pending.
-    pub fn pass_on(&self, task: &Waker) {
+    pub fn forward_to(&self, task: &Waker) {
         self.flag.task.register(task);
         if self.flag.woken.load(Ordering::Acquire) {
             self.flag.task.wake();

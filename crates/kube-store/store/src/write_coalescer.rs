@@ -7,7 +7,7 @@
 //! Invariants
 //! - While bytes are buffered, either a wake-up is pending or the socket is full. An idle connection buffers nothing.
 //! - The connection's task must read whenever it is polled, as HTTP/2 does.
-//! - At most [`MAX_HELD_BYTES`] are buffered. Large writes bypass the buffer.
+//! - At most [`MAX_BUFFERED_BYTES`] are buffered. Large writes bypass the buffer.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,43 +18,43 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::metrics::Traffic;
 
-const MAX_HELD_BYTES: usize = 64 << 10;
+const MAX_BUFFERED_BYTES: usize = 64 << 10;
 /// Writes of at least this size bypass the buffer.
 const LARGE_BYTES: usize = 16 << 10;
 
 pub struct WriteCoalescer<T> {
     inner: T,
     traffic: Traffic,
-    held: BytesMut,
+    buffer: BytesMut,
     /// A flush was requested and deferred.
-    due: bool,
+    is_flush_deferred: bool,
 }
 
 impl<T: AsyncWrite + Unpin> WriteCoalescer<T> {
     pub fn new(inner: T, traffic: Traffic) -> WriteCoalescer<T> {
-        WriteCoalescer { inner, traffic, held: BytesMut::new(), due: false }
+        WriteCoalescer { inner, traffic, buffer: BytesMut::new(), is_flush_deferred: false }
     }
 
     /// Writes and flushes the buffer.
-    fn release(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.held.is_empty() {
-            let written = ready!(Pin::new(&mut self.inner).poll_write(cx, &self.held))?;
+    fn flush_buffer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.buffer.is_empty() {
+            let written = ready!(Pin::new(&mut self.inner).poll_write(cx, &self.buffer))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.held.advance(written);
+            self.buffer.advance(written);
         }
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        self.due = false;
+        self.is_flush_deferred = false;
         Poll::Ready(Ok(()))
     }
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for WriteCoalescer<T> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.due {
+        if self.is_flush_deferred {
             // If the socket is full, the task is woken when it becomes writable, and gets here again.
-            let _ = self.release(cx)?;
+            let _ = self.flush_buffer(cx)?;
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
@@ -75,8 +75,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<T> {
     ) -> Poll<io::Result<usize>> {
         let bytes: usize = bufs.iter().map(|b| b.len()).sum();
         let large = bytes >= LARGE_BYTES;
-        if large || self.held.len() + bytes > MAX_HELD_BYTES {
-            ready!(self.release(cx))?;
+        if large || self.buffer.len() + bytes > MAX_BUFFERED_BYTES {
+            ready!(self.flush_buffer(cx))?;
         }
         if large {
             let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, bufs))?;
@@ -85,7 +85,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<T> {
         }
         self.traffic.sent.inc_by(bytes as u64);
         for buf in bufs {
-            self.held.extend_from_slice(buf);
+            self.buffer.extend_from_slice(buf);
         }
         Poll::Ready(Ok(bytes))
     }
@@ -96,17 +96,17 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<T> {
 
     /// Reports success for buffered bytes, which the next read flushes.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.held.is_empty() {
+        if self.buffer.is_empty() {
             return Pin::new(&mut self.inner).poll_flush(cx);
         }
-        if !std::mem::replace(&mut self.due, true) {
+        if !std::mem::replace(&mut self.is_flush_deferred, true) {
             cx.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.release(cx))?;
+        ready!(self.flush_buffer(cx))?;
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }
@@ -232,7 +232,7 @@ mod tests {
         let mut driven = Driven::new(0);
         let part = vec![7; LARGE_BYTES - 1];
         let taken = (0..10).take_while(|_| driven.write(&part)).count();
-        assert_eq!(taken, MAX_HELD_BYTES / part.len());
+        assert_eq!(taken, MAX_BUFFERED_BYTES / part.len());
     }
 
     #[test]

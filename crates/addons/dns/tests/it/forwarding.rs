@@ -85,7 +85,7 @@ async fn other_names_are_asked_upstream_once() {
 }
 
 #[tokio::test]
-async fn a_cut_answer_is_fetched_over_tcp() {
+async fn a_truncated_response_is_fetched_over_tcp() {
     let upstream = upstream(false).await;
     let server = start(vec![upstream.address]).await;
     assert_eq!(summary(&server.ask("example.com.", RecordType::A).await), "NOERROR: A 192.0.2.1 | ");
@@ -112,7 +112,7 @@ async fn the_next_server_is_asked_when_one_is_dead() {
 }
 
 #[tokio::test]
-async fn a_silent_server_is_not_asked_first_again() {
+async fn an_unresponsive_server_is_tried_last() {
     let (silent, upstream) =
         (UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port"), upstream(true).await);
     let server = start(vec![silent.local_addr().expect("bound"), upstream.address]).await;
@@ -148,14 +148,14 @@ async fn nothing_is_sent_of_a_single_record_that_does_not_fit() {
 }
 
 #[tokio::test]
-async fn a_server_may_send_more_than_it_was_offered() {
+async fn an_upstream_response_may_exceed_the_advertised_size() {
     let addresses = (0..100).map(|i| RData::A(A::new(192, 0, 2, i))).collect();
     let (_, got) = relayed(&question("example.com.", RecordType::A), addresses).await;
     assert!(got.metadata.truncation && !got.answers.is_empty());
 }
 
 #[tokio::test]
-async fn the_bits_of_dnssec_pass_both_ways() {
+async fn dnssec_flags_are_forwarded_in_both_directions() {
     for set in [true, false] {
         let mut sent = with_edns(question("example.com.", RecordType::A), 1232);
         sent.edns.as_mut().expect("EDNS").set_dnssec_ok(set);

@@ -135,7 +135,7 @@ async fn srv_answers_carry_the_addresses_of_their_targets() {
 }
 
 #[tokio::test]
-async fn a_long_answer_is_cut_over_udp_and_whole_over_tcp() {
+async fn a_long_response_is_truncated_over_udp_but_not_over_tcp() {
     let server = start(Vec::new()).await;
     server.service("shop", "many", json!({"clusterIP": "None"}));
     let endpoints: Vec<_> = (0..200).map(|i| json!({"addresses": [format!("10.244.1.{i}")]})).collect();
@@ -177,7 +177,7 @@ async fn unsupported_requests_are_refused() {
 }
 
 #[tokio::test]
-async fn before_the_first_list_absence_is_not_claimed() {
+async fn no_nxdomain_is_returned_before_the_initial_sync() {
     let server = start_synced(Vec::new(), false).await;
     assert_eq!(summary(&server.ask("web.shop.svc.cluster.local.", A).await), "SERVFAIL:  | ");
     server.service("shop", "web", json!({"clusterIP": "10.96.0.20"}));
@@ -185,7 +185,7 @@ async fn before_the_first_list_absence_is_not_claimed() {
 }
 
 #[tokio::test]
-async fn metrics_have_the_names_people_graph() {
+async fn metrics_have_coredns_names() {
     let server = shop().await;
     server.ask("web.shop.svc.cluster.local.", A).await;
     let text = server.metrics.encode();
@@ -203,7 +203,7 @@ async fn metrics_have_the_names_people_graph() {
 }
 
 #[tokio::test]
-async fn addresses_take_turns_behind_an_alias_too() {
+async fn addresses_behind_a_cname_are_rotated_too() {
     let server = shop().await;
     server.service("shop", "to", json!({"type": "ExternalName", "externalName": "db.shop.svc.cluster.local"}));
     let mut first = std::collections::BTreeSet::new();
@@ -214,7 +214,7 @@ async fn addresses_take_turns_behind_an_alias_too() {
 }
 
 #[tokio::test]
-async fn an_endpoint_does_not_name_a_cluster_ip() {
+async fn an_endpoint_cannot_take_over_the_ptr_record_of_a_cluster_ip() {
     let server = shop().await;
     server.slice("shop", "db", json!([{"addresses": ["10.96.0.20"]}]));
     let answer = server.ask("20.0.96.10.in-addr.arpa.", PTR).await;
@@ -222,7 +222,7 @@ async fn an_endpoint_does_not_name_a_cluster_ip() {
 }
 
 #[tokio::test]
-async fn a_service_and_an_endpoint_tell_each_of_their_ports_once() {
+async fn each_port_has_one_srv_record() {
     let server = shop().await;
     let ports = json!([{"name": "a", "port": 53}, {"name": "b", "port": 53, "protocol": "UDP"}, {"port": 80}]);
     server.service("shop", "web", json!({"clusterIP": "10.96.0.20", "ports": ports}));

@@ -44,14 +44,15 @@ pub async fn start_synced(upstreams: Vec<SocketAddr>, synced: bool) -> Server {
 pub async fn start_at(address: SocketAddr, upstreams: Vec<SocketAddr>, synced: bool) -> Server {
     let zone = Name::from_ascii("cluster.local.").expect("a name");
     let index = Arc::new(RwLock::new(Index::new(zone.clone())));
-    let forwarder = Arc::new(Forwarder::new(upstreams));
+    let forwarder = Arc::new(Forwarder::new(upstreams, Vec::new()));
     let registry = daemon::metrics::Metrics::default();
     let metrics = registry.register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
     let clients = Arc::new(Clients::new(&[]));
     clients.set_synced();
     let autopath = Arc::new(Autopath::new(&zone, Vec::new()).expect("a short zone"));
-    let handler = Handler::new(index.clone(), forwarder, clients, Arc::new(AtomicBool::new(synced)), metrics)
-        .with_autopath(Some(autopath.clone()));
+    let synced = Arc::new(AtomicBool::new(synced));
+    let handler =
+        Handler { index: index.clone(), forwarder, clients, synced, autopath: Some(autopath.clone()), metrics };
     let sockets = Sockets::bind(&[address]).await.expect("loopback has free ports");
     let address = sockets.addresses().expect("bound")[0];
     let token = CancellationToken::new();

@@ -16,7 +16,7 @@ async fn the_answer_comes_from_the_address_that_was_asked() {
 }
 
 #[tokio::test]
-async fn scraps_and_answers_get_none_and_a_broken_question_an_error() {
+async fn fragments_and_responses_are_ignored_and_a_malformed_query_gets_formerr() {
     let (server, socket) = (start(Vec::new()).await, UdpSocket::bind("127.0.0.1:0").await.expect("a free port"));
     let whole = question("cluster.local.", RecordType::SOA);
     let (answer, whole) = (whole.clone().into_response().to_vec().expect("encodes"), whole.to_vec().expect("encodes"));

@@ -34,7 +34,7 @@ async fn answers_follow_changes() {
 }
 
 #[tokio::test]
-async fn only_the_label_that_names_the_service_takes_a_slice_from_it() {
+async fn only_a_changed_service_name_label_moves_a_slice() {
     let server = start(Vec::new()).await;
     server.service("shop", "db", json!({"clusterIP": "None"}));
     let old = slice("shop", "db", json!([{"addresses": ["10.244.0.6"]}]));
@@ -62,7 +62,7 @@ proptest! {
     /// After any sequence of changes, removing all Services leaves no name, reverse record or empty ancestor in the
     /// index.
     #[test]
-    fn an_emptied_index_is_as_new(steps in steps()) {
+    fn an_emptied_index_equals_a_new_one(steps in steps()) {
         let zone = Name::from_ascii("cluster.local.").expect("a name");
         let mut index = Index::new(zone.clone());
         let key = |s: u8| ("shop".to_owned(), format!("s{s}"));
@@ -79,7 +79,7 @@ proptest! {
             }
         }
         (0..4).for_each(|s| index.remove_service(&key(s)));
-        prop_assert_eq!(index.len(), Index::new(zone.clone()).len());
+        prop_assert_eq!(index.name_count(), Index::new(zone.clone()).name_count());
         let namespace = LowerName::new(&Name::from_ascii("shop.svc.cluster.local.").expect("a name"));
         prop_assert_eq!(index.find(&namespace), Found::Missing);
         for i in 0..6 {

@@ -18,24 +18,24 @@ pub const TO_POD: u32 = 0x40;
 #[derive(Default)]
 pub struct Marks {
     /// The table as nft listed it after it was written.
-    outline: Option<String>,
+    listing: Option<String>,
 }
 
 impl Marks {
     /// Writes the table unless it is known to exist. Fails if the policy table is missing.
     pub async fn ensure(&mut self, bridge: &str) -> anyhow::Result<()> {
-        if self.outline.is_none() {
+        if self.listing.is_none() {
             nft::apply(&script(bridge)).await.with_context(|| format!("failed to write nftables table {TABLE}"))?;
-            let outline = nft::outline(FAMILY, TABLE).await?;
-            self.outline = Some(outline.context("another process is flushing the nftables ruleset")?);
+            let listing = nft::outline(FAMILY, TABLE).await?;
+            self.listing = Some(listing.context("another process is flushing the nftables ruleset")?);
         }
         Ok(())
     }
 
     /// Checks the table. If it has changed, the next [`Self::ensure`] writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
-        let is_intact = self.outline.is_none() || nft::outline(FAMILY, TABLE).await? == self.outline;
-        self.outline.take_if(|_| !is_intact);
+        let is_intact = self.listing.is_none() || nft::outline(FAMILY, TABLE).await? == self.listing;
+        self.listing.take_if(|_| !is_intact);
         Ok(is_intact)
     }
 }

@@ -8,9 +8,9 @@
 pub(crate) mod marks;
 pub mod render;
 pub mod run;
-mod subjects;
 pub mod table;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod watch_tests;
+mod watches;

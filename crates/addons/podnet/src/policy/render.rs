@@ -3,8 +3,7 @@
 //! Each direction has a base chain on the forward hook, where `accept` ends that chain only: a packet between two pods of
 //! this node must pass both. That hook comes after kube-proxy's DNAT and before any masquerade, sees bridged packets
 //! thanks to br_netfilter, and never sees those between a pod and its own node, which are always allowed.
-//!
-//! A connection's first packet takes this way, whatever the number of pods:
+//! A connection's first packet takes this path, regardless of the number of pods:
 //!
 //! ```text
 //! filter-ingress: the address, in a map ─┬─> accept               not isolated
@@ -16,14 +15,14 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
-use netpolicy::plan::{Direction, Filter, Plan, Subject};
+use netpolicy::plan::{Direction, Filter, LocalPod, Plan};
 use netpolicy::rule::{Ports, Protocol, Rule};
 
 use crate::vxlan::{PORT, VNI};
 
 pub const FAMILY: &str = "inet";
 pub const TABLE: &str = "coxswain-policy";
-/// The longest comment that nft takes.
+/// The longest comment that nft accepts.
 const MAX_COMMENT_BYTES: usize = 127;
 
 #[derive(Clone, Copy)]
@@ -56,7 +55,7 @@ pub fn render(plan: &Plan, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Op
         DirectionWriter::new(*direction, &mut text).filter(filter, bridge);
     }
     text.extend(nodes.map(tunnel_sources));
-    Some(text + &tunnel_guard(bridge) + "}\n")
+    Some(text + &block_vxlan_from_pods(bridge) + "}\n")
 }
 
 /// Adds `chains` to a rendered table.
@@ -83,7 +82,7 @@ fn tunnel_sources(nodes: &BTreeSet<IpAddr>) -> String {
 
 /// Blocks VXLAN from pods. A node decapsulates whatever reaches its tunnel port, so a pod could spoof any source that
 /// way, also through a Service. The VNI is the three bytes at offset 12 from the start of the UDP header.
-fn tunnel_guard(bridge: &str) -> String {
+fn block_vxlan_from_pods(bridge: &str) -> String {
     format!(
         "\tchain filter-tunnel {{\n\t\ttype filter hook prerouting priority filter; policy accept;\n\
          \t\tiifname \"{bridge}\" udp dport {PORT} @th,96,24 {VNI} counter name \"denied\" drop\n\
@@ -114,7 +113,7 @@ impl<'a> DirectionWriter<'a> {
             let chain = format!("{}-policy-{index}", self.name);
             let rules = policy.rules.iter().enumerate();
             let lines: Vec<_> = rules.flat_map(|(index, rule)| self.rule(&format!("{chain}-{index}"), rule)).collect();
-            self.block("chain", &chain, &lines);
+            block(self.text, "chain", &chain, &lines);
         }
         for (index, pod) in filter.pods.iter().enumerate().filter(|(_, pod)| !pod.policies.is_empty()) {
             self.pod(index, pod, filter);
@@ -133,14 +132,20 @@ impl<'a> DirectionWriter<'a> {
             let map = format!("{}-pods-{}", self.name, family.header);
             let verdicts = self.verdicts(filter, family);
             if !verdicts.is_empty() {
-                self.block("map", &map, &[format!("type {} : verdict", family.address_type), elements(&verdicts)]);
+                block(
+                    self.text,
+                    "map",
+                    &map,
+                    &[format!("type {} : verdict", family.address_type), elements(&verdicts)],
+                );
                 lines.push(format!("{} {} vmap @{map}", family.header, self.own));
             }
         }
-        // After the maps, so that policies also cover a pod that another CNI plugin attached elsewhere.
+        // This rule follows the map lookups, so that policies also cover a pod that another CNI plugin attached
+        // elsewhere.
         lines.push(format!("{} != \"{bridge}\" accept", self.interface));
         lines.push("counter name \"unknown\" drop".to_owned());
-        self.block("chain", &format!("filter-{}", self.name), &lines);
+        block(self.text, "chain", &format!("filter-{}", self.name), &lines);
     }
 
     fn verdicts(&self, filter: &Filter, family: Family) -> Vec<String> {
@@ -153,7 +158,7 @@ impl<'a> DirectionWriter<'a> {
         verdicts
     }
 
-    fn pod(&mut self, index: usize, pod: &Subject, filter: &Filter) {
+    fn pod(&mut self, index: usize, pod: &LocalPod, filter: &Filter) {
         let mut lines = Vec::new();
         // A pod may always reach itself, and that traffic passes this hook if it goes through a Service.
         for family in FAMILIES {
@@ -164,7 +169,7 @@ impl<'a> DirectionWriter<'a> {
             lines.push(format!("jump {}-policy-{policy} {}", self.name, comment(&filter.policies[*policy].name)));
         }
         lines.push(format!("counter name \"denied\" drop {}", comment(&pod.name)));
-        self.block("chain", &format!("{}-pod-{index}", self.name), &lines);
+        block(self.text, "chain", &format!("{}-pod-{index}", self.name), &lines);
     }
 
     /// Writes the rule's sets, and returns its lines.
@@ -183,7 +188,7 @@ impl<'a> DirectionWriter<'a> {
         lines
     }
 
-    /// The match for a rule's peers; None when it has none of this family.
+    /// Returns the match for a rule's peers, or `None` if it has no peers in this IP family.
     fn peers(&mut self, name: &str, rule: &Rule, family: Family) -> Option<String> {
         let Some(peers) = &rule.peers else { return Some(String::new()) };
         let peers: Vec<_> = peers.iter().filter(|network| family.has(network.addr())).collect();
@@ -191,7 +196,8 @@ impl<'a> DirectionWriter<'a> {
             return None;
         }
         let set = format!("{name}-peers-{}", family.header);
-        self.block(
+        block(
+            self.text,
             "set",
             &set,
             &[format!("type {}", family.address_type), "flags interval".into(), elements(&spans(&peers))],
@@ -212,14 +218,10 @@ impl<'a> DirectionWriter<'a> {
         if !named.is_empty() {
             let set = format!("{name}-ports-{}", family.header);
             let key = format!("type {} . inet_proto . inet_service", family.address_type);
-            self.block("set", &set, &[key, elements(&named)]);
+            block(self.text, "set", &set, &[key, elements(&named)]);
             matches.push(format!("{} daddr . meta l4proto . th dport @{set} ", family.header));
         }
         matches
-    }
-
-    fn block(&mut self, kind: &str, name: &str, lines: &[String]) {
-        block(self.text, kind, name, lines);
     }
 }
 

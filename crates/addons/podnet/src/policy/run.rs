@@ -1,6 +1,5 @@
 //! Watches the NetworkPolicies and, only while there are any, the objects that they refer to; keeps the table up to date.
-//!
-//! The table is left alone until all of them are listed, so what was enforced before a restart stays so meanwhile.
+//! After a restart, the table is not changed until all of them are listed, so the previous rules stay in effect.
 //! The wait for peers is limited by [`Handover`].
 
 use std::collections::BTreeSet;
@@ -21,31 +20,32 @@ use tokio_util::sync::CancellationToken;
 
 use super::marks::Marks;
 use super::render::{render, with_chains};
-use super::subjects::{Subjects, Watcher};
 use super::table::{self, Table};
+use super::watches::{PolicyWatches, Watcher};
 use crate::config::Config;
 use crate::metrics::PolicyMetrics;
 use crate::plan::node_addresses;
 
-/// How long a flushed table may go unnoticed, with isolated pods cut off.
+/// The interval of checks for a flushed table. Until a flush is detected, isolated pods have no connectivity.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The pause after a sync, during which changes accumulate. It is not before the sync, because a new pod waits for
 /// that.
-const COALESCE: Duration = Duration::from_millis(50);
+const COALESCE_DELAY: Duration = Duration::from_millis(50);
 
 pub struct Enforcer {
     node_name: String,
     bridge_name: String,
     watcher: Watcher,
     policies: Informer<NetworkPolicy>,
-    subjects: Option<Subjects>,
+    watches: Option<PolicyWatches>,
     handover: Handover,
-    /// The senders that VXLAN is accepted from, and the owners of pod CIDRs.
+    /// The Nodes, which provide the allowed VXLAN senders and the pod CIDRs.
     nodes: Option<Informer<Node>>,
     table: Table,
     marks: Marks,
-    always_marks: bool,
+    /// Marks packets even while there are no policies, for the filter on the VXLAN devices.
+    pub(crate) always_marks: bool,
     /// Chains of the pod network that are part of the table.
     extra_chains: String,
     applied: watch::Sender<Option<Plan>>,
@@ -84,7 +84,7 @@ impl Enforcer {
             bridge_name,
             watcher,
             policies,
-            subjects: None,
+            watches: None,
             handover: Handover::default(),
             nodes: None,
             table,
@@ -117,16 +117,11 @@ impl Enforcer {
         (self.nodes, self.extra_chains) = (Some(nodes), extra_chains);
     }
 
-    /// Marks packets even while there are no policies, for the filter on the VXLAN devices.
-    pub(crate) fn always_mark(&mut self) {
-        self.always_marks = true;
-    }
-
     /// After a reboot, blocks all pods until the first sync. An older release's CNI configuration, or a copy of it,
     /// has no [gate](crate::gate) and lets them start.
     pub(crate) async fn block_after_boot(&mut self) -> anyhow::Result<()> {
         let has_pods = nix::net::if_::if_nametoindex(self.bridge_name.as_str()).is_ok();
-        if !has_pods && table::outline().await?.is_none() {
+        if !has_pods && table::listing().await?.is_none() {
             let closed = |direction| (direction, Filter { pods: Vec::new(), policies: Vec::new() });
             let plan = Plan::from([Direction::Egress, Direction::Ingress].map(closed));
             self.table.sync(render(&plan, &self.bridge_name, Some(&BTreeSet::new()))).await?;
@@ -137,7 +132,7 @@ impl Enforcer {
     /// Marks the packets that an earlier process's table accepts, so that adding the filter to a VXLAN device does not
     /// interrupt its traffic until the first sync.
     pub(crate) async fn mark_existing(&mut self) -> anyhow::Result<()> {
-        if self.always_marks && table::outline().await?.is_some() {
+        if self.always_marks && table::listing().await?.is_some() {
             self.marks.ensure(&self.bridge_name).await?;
         }
         Ok(())
@@ -157,7 +152,7 @@ impl Enforcer {
         let mut checks = tokio::time::interval(CHECK_PERIOD);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.watch_subjects().await;
+            self.start_watches().await;
             // Waiting also ends when the informers are stopped, and a table from a partial list must not be left
             // behind.
             if self.watcher.token.is_cancelled() {
@@ -165,7 +160,7 @@ impl Enforcer {
             }
             let started = Instant::now();
             let Some(plan) = self.plan() else {
-                tokio::time::sleep(COALESCE).await;
+                tokio::time::sleep(COALESCE_DELAY).await;
                 self.plan_outdated().await;
                 continue;
             };
@@ -177,11 +172,11 @@ impl Enforcer {
                 self.applied.send_replace(None);
                 self.metrics.sync_errors.inc();
                 tracing::error!(error = format!("{error:#}"), "failed to enforce NetworkPolicies; will retry");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
-            tokio::time::sleep(COALESCE).await;
-            self.woken(&mut checks).await;
+            tokio::time::sleep(COALESCE_DELAY).await;
+            self.wait_for_work(&mut checks).await;
         }
     }
 
@@ -209,19 +204,19 @@ impl Enforcer {
         Ok(self.table.is_intact().await? && has_marks)
     }
 
-    async fn watch_subjects(&mut self) {
+    async fn start_watches(&mut self) {
         if self.policies.is_empty() {
-            self.subjects = None;
+            self.watches = None;
             return;
         }
-        self.subjects.get_or_insert_with(|| Subjects::start(&self.node_name, &self.watcher)).synced().await;
+        self.watches.get_or_insert_with(|| PolicyWatches::start(&self.node_name, &self.watcher)).synced().await;
     }
 
     /// Returns the plan to enforce, or `None` to keep the table of the last process.
     fn plan(&mut self) -> Option<Plan> {
         let nodes = self.nodes.as_ref().map(Informer::list).unwrap_or_default();
-        match &mut self.subjects {
-            Some(subjects) => subjects.plan(&self.policies.list(), &nodes, &mut self.handover),
+        match &mut self.watches {
+            Some(watches) => watches.plan(&self.policies.list(), &nodes, &mut self.handover),
             None => Some(self.handover.unrestricted()),
         }
     }
@@ -229,15 +224,15 @@ impl Enforcer {
     /// Waits for a change, or for the end of the grace period for unlisted peers.
     async fn plan_outdated(&self) {
         let changed = self.watcher.wake.notified();
-        if let (Some(subjects), Some(deadline)) = (&self.subjects, self.handover.deadline()) {
-            let _ = tokio::time::timeout_at(subjects.started + deadline, changed).await;
+        if let (Some(watches), Some(deadline)) = (&self.watches, self.handover.deadline()) {
+            let _ = tokio::time::timeout_at(watches.started + deadline, changed).await;
         } else {
             changed.await;
         }
     }
 
-    /// Returns when there is something to do.
-    async fn woken(&mut self, checks: &mut tokio::time::Interval) {
+    /// Returns when the plan is outdated, or the table was modified or could not be checked.
+    async fn wait_for_work(&mut self, checks: &mut tokio::time::Interval) {
         loop {
             tokio::select! {
                 () = self.plan_outdated() => return,

@@ -9,7 +9,7 @@ use super::render::{FAMILY, TABLE};
 
 #[derive(Debug, Default)]
 pub struct Table {
-    /// None before the first sync, after a failed one, and once somebody else has changed the table.
+    /// What was last written. `None` before the first sync, after a failed one, and after another process changed it.
     known: Option<AppliedTable>,
 }
 
@@ -17,7 +17,7 @@ pub struct Table {
 struct AppliedTable {
     text: Option<String>,
     /// The table as nft lists it, which differs from the text that was written.
-    outline: Option<String>,
+    listing: Option<String>,
 }
 
 impl Table {
@@ -27,36 +27,36 @@ impl Table {
             return Ok(false);
         }
         self.known = None;
-        let script = script(outline().await?.as_deref(), wanted.as_deref());
+        let script = script(listing().await?.as_deref(), wanted.as_deref());
         if let Some(script) = &script {
             nft::apply(script).await.context("failed to write the NetworkPolicy nftables table")?;
         }
-        let outline = outline().await?;
+        let listing = listing().await?;
         anyhow::ensure!(
-            outline.is_some() == wanted.is_some(),
+            listing.is_some() == wanted.is_some(),
             "another process is modifying the NetworkPolicy nftables table"
         );
-        self.known = Some(AppliedTable { text: wanted, outline });
+        self.known = Some(AppliedTable { text: wanted, listing });
         Ok(script.is_some())
     }
 
     /// Returns whether the table is unchanged. If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
-        let Some(AppliedTable { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
+        let Some(AppliedTable { listing: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
         let probe = probe(text);
-        if outline().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::finds(&probe).await?) {
+        if listing().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::finds(&probe).await?) {
             self.known = None;
         }
         Ok(self.known.is_some())
     }
 }
 
-pub(super) async fn outline() -> anyhow::Result<Option<String>> {
+pub(super) async fn listing() -> anyhow::Result<Option<String>> {
     nft::outline(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
 }
 
-/// Returns input for `nft --check` that fails if a map was flushed, which the outline does not show. It deletes the
-/// first element of each map.
+/// Returns input for `nft --check` that fails if a map was flushed, which the table's listing does not show. It deletes
+/// the first element of each map.
 fn probe(table: &str) -> String {
     let check = |map: &str| {
         let (_, elements) = table.split_once(&format!("map {map} {{"))?.1.split_once("elements = { ")?;
@@ -70,13 +70,13 @@ fn script(present: Option<&str>, wanted: Option<&str>) -> Option<String> {
     match (present, wanted) {
         (None, wanted) => wanted.map(str::to_owned),
         (Some(_), None) => Some(format!("delete table {FAMILY} {TABLE}\n")),
-        (Some(present), Some(wanted)) => Some(emptied(present, wanted) + wanted),
+        (Some(present), Some(wanted)) => Some(flush_commands(present, wanted) + wanted),
     }
 }
 
 /// Base chains are flushed and refilled, never replaced. During a replacement both chains are hooked, and a packet
 /// could pass the new one before it has rules and the old one after it has lost them.
-fn emptied(present: &str, wanted: &str) -> String {
+fn flush_commands(present: &str, wanted: &str) -> String {
     let mut script = format!("flush table {FAMILY} {TABLE}\n");
     let stays = |name: &str| name.starts_with("filter-") && names(wanted, "chain").any(|other| other == name);
     // Maps refer to chains, so they go first.

@@ -13,7 +13,7 @@ use netpolicy::plan::{Direction, Plan, plan};
 use netpolicy::pods::Pods;
 use netpolicy::rule::{Protocol, Rule};
 use netpolicy::scope::Scope;
-use netpolicy::watches::{Decision, LINGER, MAX_WATCHES, Planner, PodCidrs, mark_contested};
+use netpolicy::watches::{Decision, MAX_WATCHES, Planner, PodCidrs, WATCH_ALL_HOLD_TIME, mark_reused_addresses};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
@@ -194,9 +194,9 @@ fn random_pods(rng: &mut StdRng, n: u16) -> Vec<Arc<Pod>> {
 
 /// Asserts that two plans for the same policies isolate the same pods, and that `narrow` allows no more than `wide`.
 fn assert_within(narrow: &Plan, wide: &Plan) {
-    let subjects =
+    let watches =
         |plan: &Plan| Vec::from_iter(plan.iter().map(|(direction, filter)| (*direction, filter.pods.clone())));
-    assert_eq!(subjects(narrow), subjects(wide));
+    assert_eq!(watches(narrow), watches(wide));
     let rules = |plan: &Plan| Vec::from_iter(plan.values().flat_map(|it| &it.policies).flat_map(|it| it.rules.clone()));
     let named = |rule: &Rule| rule.ports.clone().unwrap_or_default().named;
     for (narrow, wide) in rules(narrow).iter().zip(&rules(wide)) {
@@ -218,7 +218,7 @@ fn rules_grow_to_those_from_all_pods_in_any_sync_order() {
             world.policies = (0..rng.random_range(1..4)).map(|name| random_policy(rng, name)).collect();
             let (full, mut previous) = (world.rules(&world.pods), None);
             for _ in 0..rng.random_range(1..6) {
-                world.now += LINGER / 2;
+                world.now += WATCH_ALL_HOLD_TIME / 2;
                 let decision = world.step(|| rng.random_bool(0.5));
                 let rules = world.rules(&decision.pods);
                 assert_within(&rules, &full);
@@ -274,7 +274,7 @@ fn too_many_watches_become_one_for_a_while() {
     assert_eq!(world.settle(), ["*/"]);
     world.pods.truncate(1);
     assert_eq!(world.settle(), ["*/"]);
-    world.now += LINGER;
+    world.now += WATCH_ALL_HOLD_TIME;
     assert_eq!(world.settle(), ["0/"]);
 }
 
@@ -290,7 +290,7 @@ fn allows(plan: &Plan, direction: Direction, own: IpAddr, peer: IpAddr, port: u1
 }
 
 #[test]
-fn a_verdict_that_a_policy_change_keeps_holds_in_any_sync_order() {
+fn traffic_unaffected_by_a_policy_change_keeps_its_verdict_in_any_sync_order() {
     let peers = Vec::from_iter((0..12).map(|n| IpAddr::from([10, 0, n % 4, n])));
     let verdicts = |plan: &Plan| {
         let flows = peers.iter().flat_map(|peer| [80, 81, 82, 83].map(|port| (*peer, port)));
@@ -305,7 +305,7 @@ fn a_verdict_that_a_policy_change_keeps_holds_in_any_sync_order() {
             object(pod(&(n % 3).to_string(), &name, &(n % 4).to_string(), &[&ip.to_string()], 80 + n % 3))
         }));
         for _ in 0..3 {
-            world.now += LINGER;
+            world.now += WATCH_ALL_HOLD_TIME;
             let before = verdicts(&world.enforce_settled());
             world.policies = (0..4).map(|name| random_policy(rng, name)).collect();
             let after = verdicts(&world.rules(&world.pods));
@@ -402,7 +402,7 @@ fn a_reused_address_is_blocked_on_its_node_or_denied_by_others_without_a_new_lis
         world.pods.push(object(pod("1", "other", "1", &["10.0.1.2"], 80)));
         let own = world.list(&Scope::of_node("1"));
         let mut there = plan("1", &world.policies, &Pods::new(&own, &world.namespaces), &Pods::new(&[], &[]));
-        mark_contested(&mut there, &own);
+        mark_reused_addresses(&mut there, &own);
         assert_eq!(there[&Direction::Ingress].pods[0].name != "1/other", is_blocked);
         assert_eq!(world.reach_db(["10.0.1.2"], 80), [is_blocked]);
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use netpolicy::plan::{Direction, Plan, Subject};
+use netpolicy::plan::{Direction, LocalPod, Plan};
 
 use super::bpf::Match::{self, Bytes, Mark, VlanTag};
 use super::bpf::Program;
@@ -84,13 +84,13 @@ fn passing_marked(bit: u32) -> Program {
     program
 }
 
-fn shares_address(port: &Attachment, pod: &Subject) -> bool {
+fn shares_address(port: &Attachment, pod: &LocalPod) -> bool {
     pod.ips.iter().any(|ip| port.ips.contains(ip))
 }
 
 /// A pod whose address the API does not show yet counts as isolated.
 fn is_isolated(port: &Attachment, plan: &Plan, direction: Direction) -> bool {
-    let is_open = |pod: &Subject| shares_address(port, pod) && pod.policies.is_empty();
+    let is_open = |pod: &LocalPod| shares_address(port, pod) && pod.policies.is_empty();
     plan.get(&direction).is_some_and(|filter| !filter.pods.iter().any(is_open))
 }
 

@@ -23,14 +23,14 @@ use self::results::{Attachment, Results};
 use crate::config::Config;
 use crate::dir_watch::DirWatch;
 use crate::gate::Gate;
-use crate::warning::Warning;
+use crate::warning::NodeWarning;
 
-const RETRY: Duration = Duration::from_secs(1);
-const ADVICE: &str = "so new pods cannot start; load the sch_ingress and cls_bpf kernel modules and remove conflicting \
-                      tc filters, or give up isolation with --network-policy=false";
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const TC_FAILURE_ADVICE: &str = "so new pods cannot start; load the sch_ingress and cls_bpf kernel modules and remove \
+                                 conflicting tc filters, or give up isolation with --network-policy=false";
 
 /// Makes a VXLAN device drop packets whose sender nftables has not checked, or removes that filter.
-pub async fn guard_tunnel(handle: &Handle, link: u32, is_required: bool) -> anyhow::Result<()> {
+pub async fn filter_tunnel(handle: &Handle, link: u32, is_required: bool) -> anyhow::Result<()> {
     if is_required {
         let attached = tc::attach(handle, link, Slot::Source, &filters::tunnel()).await;
         return attached.context("failed to attach a tc filter; load the sch_ingress and cls_bpf kernel modules");
@@ -57,11 +57,9 @@ pub struct Ports {
 
 impl Ports {
     pub fn new(config: &Config) -> anyhow::Result<Self> {
-        let (connection, handle, _) = rtnetlink::new_connection().context("failed to open a netlink socket")?;
-        tokio::spawn(connection);
         Ok(Self {
             bridge: config.bridge_name.clone(),
-            handle,
+            handle: crate::routes::connect_handle()?,
             results: Results::default(),
             attached: Filters::new(),
             shaped: BTreeSet::new(),
@@ -77,7 +75,7 @@ impl Ports {
         mut self,
         mut enforced: watch::Receiver<Option<Plan>>,
         mut gate: Gate,
-        mut warning: Warning,
+        mut warning: NodeWarning,
         on_safe: impl Fn(),
     ) {
         let mut results = DirWatch::new(Path::new(results::DIRECTORY));
@@ -89,12 +87,12 @@ impl Ports {
                 on_safe();
             }
             let result = result.and(gate.set_open(is_safe));
-            // After opening the gate, so that this covers every sandbox that it refused.
+            // Pin the MAC after opening the gate, because every sandbox that the gate refuses can reset it to zeros.
             let result = result.and(self.pin_bridge_mac().await);
             warning.set(result.as_ref().err().map(|error| format!("{error:#}")));
             tokio::select! {
                 () = results.changed() => {}
-                () = tokio::time::sleep(RETRY), if result.is_err() => {}
+                () = tokio::time::sleep(RETRY_DELAY), if result.is_err() => {}
                 changed = enforced.changed() => if changed.is_err() { return },
             }
         }
@@ -112,7 +110,9 @@ impl Ports {
 
     async fn sync(&mut self, enforced: Option<&Plan>) -> anyhow::Result<()> {
         if !self.is_probed {
-            tc::probe(&self.handle).await.with_context(|| format!("the kernel cannot attach tc filters, {ADVICE}"))?;
+            tc::probe(&self.handle)
+                .await
+                .with_context(|| format!("the kernel cannot attach tc filters, {TC_FAILURE_ADVICE}"))?;
             self.is_probed = true;
         }
         let Ok(bridge) = if_nametoindex(self.bridge.as_str()) else { return Ok(()) };
@@ -137,7 +137,7 @@ impl Ports {
                 && error.raw_os_error() != Some(nix::libc::ENODEV)
             {
                 let name = ports.get(&link).map_or(&self.bridge, |port| &port.link);
-                result = Err(error).context(format!("failed to attach a tc filter to {name}, {ADVICE}"));
+                result = Err(error).context(format!("failed to attach a tc filter to {name}, {TC_FAILURE_ADVICE}"));
                 continue;
             }
             self.attached.insert((link, slot), program);

@@ -28,7 +28,7 @@ const TCA_ACT_OPTIONS: u16 = 2;
 const TCA_MIRRED_PARMS: u16 = 2;
 const TCA_EGRESS_REDIR: u32 = 1;
 const TC_ACT_STOLEN: u32 = 4;
-/// After the filters of every [`Slot`], because no later filter sees a redirected frame.
+/// The redirect runs after the filters of every [`Slot`], because no later filter sees a redirected frame.
 const REDIRECT_PRIORITY: u32 = 3;
 
 /// Adds a filter, or replaces it atomically.

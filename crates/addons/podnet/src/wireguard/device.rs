@@ -16,7 +16,7 @@ use crate::routes::Netlink;
 
 /// Creates or repairs the interface, and returns its index.
 pub async fn ensure(netlink: &Netlink, pod_cidrs: &[IpNet], mtu: u32) -> anyhow::Result<u32> {
-    let handle = netlink.handle();
+    let handle = &netlink.handle;
     if netlink.link(DEVICE).await?.is_none() {
         let added = handle.link().add(LinkWireguard::new(DEVICE).mtu(mtu).build()).execute().await;
         added.context("failed to create the WireGuard interface; check that the kernel has the wireguard module")?;
@@ -28,7 +28,8 @@ pub async fn ensure(netlink: &Netlink, pod_cidrs: &[IpNet], mtu: u32) -> anyhow:
         let change = LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build();
         handle.link().set(change).execute().await.context("failed to bring the WireGuard interface up")?;
     }
-    // The node's own and masqueraded packets then have a source that peers accept.
+    // Assign the first address of each pod CIDR, so that the node's own and masqueraded packets have a source that
+    // peers accept.
     let mut missing = Vec::from_iter(pod_cidrs.iter().map(IpNet::network));
     for message in addresses::list(handle).await?.into_iter().filter(|message| message.header.index == index) {
         match missing.iter().position(|ip| Some(*ip) == address(&message)) {

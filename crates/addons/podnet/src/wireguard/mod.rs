@@ -32,7 +32,7 @@ pub struct Tunnel {
     /// The other nodes, as the next sync is to configure them.
     pub remotes: Remotes,
     /// Whether pod traffic can no longer leave the node unencrypted.
-    pub is_sealed: bool,
+    pub is_plaintext_blocked: bool,
     /// This node's public key, once the interface exists.
     pub public_key: Option<String>,
     /// The nodes whose traffic is blocked although they report a working pod network.
@@ -47,13 +47,18 @@ pub fn mtu(link_mtu: Option<u32>, plan: &Plan) -> u32 {
 
 impl Tunnel {
     /// Makes every destination of the tunnel unreachable by other routes. Needs no WireGuard in the kernel.
-    pub async fn seal(&mut self, netlink: &Netlink, plan: &Plan, cluster_cidrs: &[IpNet]) -> anyhow::Result<()> {
+    pub async fn block_plaintext(
+        &mut self,
+        netlink: &Netlink,
+        plan: &Plan,
+        cluster_cidrs: &[IpNet],
+    ) -> anyhow::Result<()> {
         let destinations = routes::destinations(plan, cluster_cidrs, &self.remotes);
         routes::block(netlink, &destinations).await?;
         routes::set_rules(netlink, &plan.pod_cidrs).await
     }
 
-    /// Sets up the interface, its peers and its routes. Call [`Self::seal`] first.
+    /// Sets up the interface, its peers and its routes. Call [`Self::block_plaintext`] first.
     pub async fn open(&mut self, netlink: &Netlink, plan: &Plan, cluster_cidrs: &[IpNet]) -> anyhow::Result<()> {
         let link_mtu = bridge::uplink_mtu(netlink, &plan.addresses).await?;
         let index = device::ensure(netlink, &plan.pod_cidrs, mtu(link_mtu, plan)).await?;
@@ -66,7 +71,7 @@ impl Tunnel {
 
 /// Adds the unreachable routes of the cluster's pods, before the Nodes are known. Removes nothing.
 pub async fn block_early(cluster_cidrs: &[IpNet]) -> anyhow::Result<()> {
-    routes::block_also(&Netlink::connect(std::sync::Arc::default())?, cluster_cidrs).await
+    routes::add_blocking_routes(&Netlink::connect(std::sync::Arc::default())?, cluster_cidrs).await
 }
 
 /// Removes the interface, routes and rules, if there are any.

@@ -15,11 +15,10 @@ use crate::status;
 
 /// The Node annotation with the node's public key, in base64.
 pub const KEY_ANNOTATION: &str = "coxswain.io/wireguard-public-key";
-/// A node cannot give itself this label.
+/// This label can be trusted, because NodeRestriction prevents a node from setting it on itself.
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const KEY_BYTES: usize = 32;
 
-/// The settings of one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     pub endpoint: Option<SocketAddr>,

@@ -29,7 +29,7 @@ use crate::routes::{Netlink, PROTOCOL, route_to};
 
 const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 const HOSTS_TABLE: u32 = PORT as u32;
-/// Before the rules of Tailscale and of the main table.
+/// This priority puts our rules before those of Tailscale and of the main table.
 const RULE_PRIORITY: u32 = 5184;
 /// The metrics identify our routes.
 const TUNNEL_METRIC: u32 = 1;
@@ -53,9 +53,9 @@ pub async fn block(netlink: &Netlink, wanted: &Destinations) -> anyhow::Result<(
 }
 
 /// Adds unreachable routes to the main table, and keeps the others.
-pub async fn block_also(netlink: &Netlink, ranges: &[IpNet]) -> anyhow::Result<()> {
+pub async fn add_blocking_routes(netlink: &Netlink, ranges: &[IpNet]) -> anyhow::Result<()> {
     for to in ranges {
-        let request = netlink.handle().route().replace(unreachable(*to).priority(UNREACHABLE_METRIC).build());
+        let request = netlink.handle.route().replace(unreachable(*to).priority(UNREACHABLE_METRIC).build());
         request.execute().await.with_context(|| format!("cannot add the unreachable route to {to}"))?;
     }
     Ok(())
@@ -76,7 +76,7 @@ async fn sync(
     (protocol, metric): (RouteProtocol, u32),
     route: impl Fn(IpNet) -> RouteMessageBuilder<IpAddr>,
 ) -> anyhow::Result<()> {
-    let (routes, mut present) = (netlink.handle().route(), BTreeMap::new());
+    let (routes, mut present) = (netlink.handle.route(), BTreeMap::new());
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let all: Vec<RouteMessage> =
             routes.dump().match_family(family).execute().try_collect().await.context("cannot list routes")?;
@@ -111,7 +111,7 @@ fn destination(route: &RouteMessage) -> Option<(u32, IpNet)> {
 
 /// Makes exactly the packets from `sources` use the table of control-plane hosts, unless they have [`OUTSIDE_MARK`].
 pub async fn set_rules(netlink: &Netlink, sources: &[IpNet]) -> anyhow::Result<()> {
-    let (rules, mut missing) = (netlink.handle().rule(), sources.to_vec());
+    let (rules, mut missing) = (netlink.handle.rule(), sources.to_vec());
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         // A kernel without this IP family or without policy routing has no rules to list.
         let all: Vec<RuleMessage> = rules.dump().match_family(family).execute().try_collect().await.unwrap_or_default();

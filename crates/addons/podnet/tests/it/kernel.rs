@@ -48,7 +48,7 @@ fn link() {
 }
 
 #[test]
-fn a_plan_is_brought_about_changed_and_cleaned_up() {
+fn a_plan_is_applied_changed_and_cleaned_up() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let flags = flags(&dir);
     in_namespace(async || {
@@ -85,7 +85,7 @@ fn a_plan_is_brought_about_changed_and_cleaned_up() {
 }
 
 #[test]
-fn an_unreachable_node_does_not_keep_the_others_away() {
+fn an_unreachable_node_does_not_block_other_routes() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config::load(flags(&dir)).expect("a valid configuration");
     in_namespace(async || {
@@ -119,12 +119,12 @@ fn lost_routes_and_flushed_rules_are_noticed() {
         assert_eq!(routes(), [""; 0]);
         tokio::time::timeout(DEADLINE, lost.notified()).await.expect("the link is back");
 
-        assert!(network.rules_live().await);
+        assert!(network.rules_present().await);
         command("iptables -t nat -F");
         command("iptables -t nat -X");
-        assert!(!network.rules_live().await);
+        assert!(!network.rules_present().await);
         network.sync(&plan).await.expect("synced");
-        assert!(network.rules_live().await);
+        assert!(network.rules_present().await);
         let save = command("iptables-save");
         assert!(save.contains("-j COX-PODNET-MASQ"), "{save}");
         assert_eq!(save.lines().filter(|line| line.ends_with("-j COX-PODNET-FWD")).count(), 1, "{save}");

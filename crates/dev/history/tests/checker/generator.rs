@@ -256,16 +256,18 @@ impl World {
         let limits = mvcc::Limits { events, bytes: usize::MAX };
         let history = self.store.history();
         // Admit each delivery like a new watch, so that cancellations are frequent.
-        let batch =
-            match history.admit(watcher.next).and_then(|()| history.read(watcher.next..i64::MAX, &filter, limits)) {
-                Ok(batch) => batch,
-                Err(mvcc::Error::Compacted { compact_revision }) => {
-                    watcher.canceled = true;
-                    watch.responses.push(Response { at, revision, message: Message::Canceled { compact_revision } });
-                    return;
-                }
-                Err(error) => panic!("{error}"),
-            };
+        let batch = match history
+            .admit(watcher.next)
+            .and_then(|()| history.read(watcher.next..i64::MAX, &filter, limits, true))
+        {
+            Ok(batch) => batch,
+            Err(mvcc::Error::Compacted { compact_revision }) => {
+                watcher.canceled = true;
+                watch.responses.push(Response { at, revision, message: Message::Canceled { compact_revision } });
+                return;
+            }
+            Err(error) => panic!("{error}"),
+        };
         watcher.next = watcher.next.max(batch.next);
         let shown = |event: &mvcc::Event| Event {
             kv: key_value(&event.kv),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netfilter::testing::{Namespace, command, in_namespace};
 use proxy::health::ProxyHealth;
-use proxy::kernel::Kernel;
+use proxy::kernel::KernelRules;
 use proxy::metrics::Metrics;
 use proxy::proxier::{Periods, Proxier};
 use proxy::service_health::ServiceHealth;
@@ -54,7 +54,7 @@ async fn eventually<T: PartialEq + std::fmt::Debug>(what: &str, expected: T, att
 }
 
 fn new_proxier(case: Case) -> (Proxier, ServiceHealth) {
-    let periods = Periods { min_sync: Duration::from_millis(10), canary: Duration::from_millis(50) };
+    let periods = Periods { min_sync: Duration::from_millis(10), flush_check: Duration::from_millis(50) };
     let metrics = daemon::metrics::Metrics::default().register(Metrics::register);
     let health = Arc::new(ProxyHealth::new(DEADLINE));
     (Proxier::new(case.config(), periods, health.clone(), metrics.of(case.family)), ServiceHealth::new(health))
@@ -67,7 +67,7 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
     proxier.slice_changed(&case.slice(&[POD]), false);
     let token = CancellationToken::new();
     let testing = async {
-        let kernel = Kernel { mode: case.mode, family: case.family };
+        let kernel = KernelRules { mode: case.mode, family: case.family };
         let deadline = Instant::now() + DEADLINE;
         let probe = Model::new(case.config()).probe();
         while !kernel.is_intact(&probe).await.expect("the kernel answers") {
@@ -108,12 +108,12 @@ async fn every_way_in(case: Case, pod: &Namespace) {
 }
 
 #[test]
-fn packets_reach_the_endpoint_over_every_way_in() {
+fn packets_reach_the_endpoint_through_every_frontend() {
     in_both_modes(Family::V4, every_way_in);
 }
 
 #[test]
-fn so_they_do_over_ipv6() {
+fn packets_reach_the_endpoint_over_ipv6() {
     in_both_modes(Family::V6, every_way_in);
 }
 
@@ -208,7 +208,7 @@ fn udp_flows_end_with_a_service_that_was_deleted_while_no_proxy_ran() {
 }
 
 #[test]
-fn of_many_udp_flows_the_stale_ones_go_and_no_other() {
+fn only_stale_udp_flows_are_deleted() {
     for family in [Family::V4, Family::V6] {
         in_namespace(async || {
             let case = Case { family, ..Case::v4(Mode::Nftables) };
@@ -241,7 +241,7 @@ fn of_many_udp_flows_the_stale_ones_go_and_no_other() {
 #[test]
 fn a_client_keeps_its_endpoint_with_affinity_and_only_then() {
     in_both_modes(Family::V4, async |case, _| {
-        let (kernel, mut model) = (Kernel { mode: case.mode, family: case.family }, Model::new(case.config()));
+        let (kernel, mut model) = (KernelRules { mode: case.mode, family: case.family }, Model::new(case.config()));
         let mut sync = async |affinity: &str, hosts: &[u8]| {
             model.apply_service(&case.service(json!({"sessionAffinity": affinity})));
             model.apply_slice(&case.slice(hosts));
@@ -294,7 +294,7 @@ fn source_ranges_and_a_local_policy_hold() {
 #[test]
 fn a_thousand_chains_are_written_twice_and_removed() {
     in_both_modes(Family::V4, async |case, _| {
-        let (kernel, mut model) = (Kernel { mode: case.mode, family: case.family }, Model::new(case.config()));
+        let (kernel, mut model) = (KernelRules { mode: case.mode, family: case.family }, Model::new(case.config()));
         let mut big = case.slice(&Vec::from_iter(0..=u8::MAX));
         big.metadata.name = Some("big".into());
         let ports = Vec::from_iter((81..85).map(|port| json!({"name": format!("p{port}"), "port": port})));
@@ -386,9 +386,9 @@ fn changes_do_not_hide_a_flush() {
 }
 
 #[test]
-fn an_emptied_chain_that_services_share_is_missed() {
+fn a_flushed_shared_chain_is_detected() {
     in_both_modes(Family::V4, async |case, _| {
-        let (kernel, mut model) = (Kernel { mode: case.mode, family: case.family }, Model::new(case.config()));
+        let (kernel, mut model) = (KernelRules { mode: case.mode, family: case.family }, Model::new(case.config()));
         model.apply_service(&case.service(json!({})));
         model.apply_slice(&case.slice(&[POD]));
         let (flush, chains): (&str, &[&str]) = match case.mode {

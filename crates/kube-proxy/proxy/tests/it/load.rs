@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use netfilter::testing::in_namespace;
-use proxy::kernel::Kernel;
+use proxy::kernel::KernelRules;
 use proxyrules::{Mode, Model};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -40,7 +40,8 @@ fn client(to: SocketAddr, reports: &mpsc::UnboundedSender<()>) -> usize {
 
 /// Makes one change: adds, removes or replaces endpoints, toggles affinity, changes the layout, or forces a full sync.
 async fn change(case: Case, model: &mut Model, number: usize) {
-    let (kernel, case) = (Kernel { mode: case.mode, family: case.family }, Case { compact: number % 8 >= 4, ..case });
+    let (kernel, case) =
+        (KernelRules { mode: case.mode, family: case.family }, Case { compact: number % 8 >= 4, ..case });
     model.set_config(case.config());
     let hosts: Vec<_> = HOSTS.into_iter().cycle().skip(number).take(1 + number * 3 % HOSTS.len()).collect();
     let affinity = if number % 7 == 6 { "ClientIP" } else { "None" };

@@ -57,7 +57,7 @@ pub(crate) fn chains_in(listing: &str, family: Family) -> BTreeSet<String> {
     ours.filter_map(|line| line.trim().strip_prefix("chain ")?.split(' ').next()).map(str::to_owned).collect()
 }
 
-/// Starts a full sync, and returns the other chains that the table has then.
+/// Starts a full sync, and returns the table's existing chains other than the base chains.
 ///
 /// An existing table of ours is flushed instead of replaced, which keeps its hooks and its session affinity entries.
 pub(super) fn render(config: &Config, observed: &BTreeSet<String>, out: &mut Transaction) -> BTreeSet<String> {
@@ -133,12 +133,15 @@ fn chains(config: &Config) -> [(&'static str, Vec<String>); 8] {
 }
 
 fn lookups(config: &Config, node_port: bool) -> Vec<String> {
-    let ask = |client| {
+    let lookup_rule = |client| {
         let lookup = Lookup { client, node_port };
         format!("{} vmap @{lookup}", lookup.verdict_key(config.family))
     };
-    let insiders = config.local_detector.nft_if_local().into_iter().chain(["fib saddr type local".to_owned()]);
-    insiders.map(|who| format!("{who} {}", ask(ClientKind::Internal))).chain([ask(ClientKind::Any)]).collect()
+    let internal_sources = config.local_detector.nft_if_local().into_iter().chain(["fib saddr type local".to_owned()]);
+    internal_sources
+        .map(|source| format!("{source} {}", lookup_rule(ClientKind::Internal)))
+        .chain([lookup_rule(ClientKind::Any)])
+        .collect()
 }
 
 /// Returns the jumps to the node port chain. Loopback is excluded, because it would need `route_localnet`.

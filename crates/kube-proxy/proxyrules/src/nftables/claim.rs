@@ -1,4 +1,5 @@
-//! Claims: how a service port wants the packets for one of its destinations to be handled.
+//! A service port *claims* each of its destinations (an IP or node port, with a protocol and port), and says how
+//! packets to it are routed. Several Services can claim one destination, and only one claim is active.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +12,7 @@ use crate::topology::ResolvedPort;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Destination {
-    /// None for a node port.
+    /// The destination address, or `None` for a node port.
     pub ip: Option<IpAddr>,
     pub protocol: Protocol,
     pub port: u16,
@@ -24,12 +25,12 @@ impl Destination {
 }
 
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct PortClaim {
     pub name: ServicePortName,
     pub external: bool,
-    everyone: Route,
+    default_route: Route,
     /// A separate route for pods and the node, which exists only with `externalTrafficPolicy: Local`.
-    insiders: Option<Route>,
+    internal_route: Option<Route>,
 }
 
 #[derive(Debug)]
@@ -39,29 +40,29 @@ pub(super) struct Route {
     pub slots: Vec<SocketAddr>,
 }
 
-impl Claim {
+impl PortClaim {
     pub fn route(&self, client: ClientKind) -> Option<&Route> {
         match client {
-            ClientKind::Any => Some(&self.everyone),
-            ClientKind::Internal => self.insiders.as_ref(),
+            ClientKind::Any => Some(&self.default_route),
+            ClientKind::Internal => self.internal_route.as_ref(),
         }
     }
 
     /// Returns the chains that this claim's routes pass through, each as its remaining steps.
     pub fn chains(&self) -> impl Iterator<Item = &[Step]> {
-        let routes = std::iter::once(&self.everyone).chain(&self.insiders);
+        let routes = std::iter::once(&self.default_route).chain(&self.internal_route);
         routes.flat_map(|route| (0..route.steps.len()).map(|first| &route.steps[first..]))
     }
 
     /// Orders conflicting claims, and the lowest wins. A cluster IP beats an external IP, so that no Service can hijack
     /// one, and a claim with endpoints beats one without.
     pub fn rank(&self) -> (bool, bool, &ServicePortName) {
-        (self.external, self.everyone.slots.is_empty() && self.insiders.is_none(), &self.name)
+        (self.external, self.default_route.slots.is_empty() && self.internal_route.is_none(), &self.name)
     }
 
     pub fn keep_slots_of(&mut self, old: &Self) {
-        keep_slots(&old.everyone.slots, &mut self.everyone.slots);
-        if let (Some(old), Some(new)) = (&old.insiders, &mut self.insiders) {
+        keep_slots(&old.default_route.slots, &mut self.default_route.slots);
+        if let (Some(old), Some(new)) = (&old.internal_route, &mut self.internal_route) {
             keep_slots(&old.slots, &mut new.slots);
         }
     }
@@ -75,7 +76,7 @@ fn keep_slots(old: &[SocketAddr], new: &mut Vec<SocketAddr>) {
     *new = kept.into_iter().filter_map(|kept| kept.or_else(|| unplaced.pop_first())).collect();
 }
 
-pub(super) fn claims(port: &ResolvedPort<'_>, config: &Config) -> Vec<(Destination, Claim)> {
+pub(super) fn claims(port: &ResolvedPort<'_>, config: &Config) -> Vec<(Destination, PortClaim)> {
     let service = port.service;
     let at = |ip, port| Destination { ip, protocol: service.protocol, port };
     let mut claims = vec![internal(port, at(Some(service.cluster_ip), service.port), config)];
@@ -94,15 +95,15 @@ pub(super) fn claims(port: &ResolvedPort<'_>, config: &Config) -> Vec<(Destinati
 
 /// Returns the claim for a cluster IP. Traffic that is not from a pod is masqueraded, because replies from another node
 /// could not be routed back.
-fn internal(port: &ResolvedPort<'_>, destination: Destination, config: &Config) -> (Destination, Claim) {
+fn internal(port: &ResolvedPort<'_>, destination: Destination, config: &Config) -> (Destination, PortClaim) {
     let masquerade = match config.local_detector {
         _ if config.masquerade_all => Some(Step::Masquerade),
         LocalDetector::Unknown => None,
         _ => Some(Step::MasqueradeUnlessPod),
     };
     let endpoints = port.used.of_policy(port.service.internal_local);
-    let everyone = route(port, destination.lookup(ClientKind::Any), masquerade, endpoints);
-    (destination, Claim { name: port.service.name.clone(), external: false, everyone, insiders: None })
+    let default_route = route(port, destination.lookup(ClientKind::Any), masquerade, endpoints);
+    (destination, PortClaim { name: port.service.name.clone(), external: false, default_route, internal_route: None })
 }
 
 /// Returns the claim for an external destination. The policy `Local` preserves the client's address. It does not apply
@@ -112,19 +113,19 @@ fn external(
     destination: Destination,
     firewall: Option<&Step>,
     config: &Config,
-) -> (Destination, Claim) {
+) -> (Destination, PortClaim) {
     let local = port.service.external_local;
     let through = |client, masquerade: Option<Step>, endpoints| {
         route(port, destination.lookup(client), firewall.cloned().into_iter().chain(masquerade), endpoints)
     };
-    let everyone = through(ClientKind::Any, (!local).then_some(Step::Masquerade), port.used.of_policy(local));
-    let of_the_node = match config.local_detector {
+    let default_route = through(ClientKind::Any, (!local).then_some(Step::Masquerade), port.used.of_policy(local));
+    let masquerade = match config.local_detector {
         LocalDetector::Unknown => Step::Masquerade,
         _ => Step::MasqueradeUnlessPod,
     };
-    let insiders =
-        (local && port.used.any).then(|| through(ClientKind::Internal, Some(of_the_node), &port.used.cluster));
-    (destination, Claim { name: port.service.name.clone(), external: true, everyone, insiders })
+    let internal_route =
+        (local && port.used.any).then(|| through(ClientKind::Internal, Some(masquerade), &port.used.cluster));
+    (destination, PortClaim { name: port.service.name.clone(), external: true, default_route, internal_route })
 }
 
 fn route(

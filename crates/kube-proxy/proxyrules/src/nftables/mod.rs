@@ -27,7 +27,7 @@ pub(crate) use base::chains_in;
 pub use base::nftables_cleanup;
 
 use self::chain::{ClientKind, Step};
-use self::claim::{Claim, Destination};
+use self::claim::{Destination, PortClaim};
 use self::transaction::Transaction;
 use crate::config::Config;
 use crate::names::ServiceKey;
@@ -38,10 +38,10 @@ use crate::topology::ResolvedPort;
 pub(crate) struct Nftables {
     /// The claims per destination, of which the first is active. Several Services may use one external IP and port, but
     /// a map holds each key once.
-    claims: BTreeMap<Destination, Vec<Arc<Claim>>>,
+    claims: BTreeMap<Destination, Vec<Arc<PortClaim>>>,
     destinations: HashMap<ServiceKey, Vec<Destination>>,
     /// The claim that the kernel has for each destination that was changed since the last sync.
-    written: BTreeMap<Destination, Option<Arc<Claim>>>,
+    written: BTreeMap<Destination, Option<Arc<PortClaim>>>,
     /// The chains in the kernel, with the number of routes through each.
     chains: BTreeMap<Vec<Step>, usize>,
     /// The cluster IPs in the kernel, with the number of ports of each.
@@ -52,7 +52,7 @@ impl Nftables {
     /// Replaces the ports of a Service. `ports` is empty if it was deleted.
     pub fn replace(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
         for destination in self.destinations.remove(key).unwrap_or_default() {
-            self.touch(destination);
+            self.mark_changed(destination);
             let Some(claims) = self.claims.get_mut(&destination) else { continue };
             claims.retain(|claim| claim.name.service != *key);
             if claims.is_empty() {
@@ -60,7 +60,7 @@ impl Nftables {
             }
         }
         for (destination, mut claim) in ports.iter().flat_map(|port| claim::claims(port, config)) {
-            if let Some(written) = self.touch(destination) {
+            if let Some(written) = self.mark_changed(destination) {
                 claim.keep_slots_of(written);
             }
             let claims = self.claims.entry(destination).or_default();
@@ -81,8 +81,8 @@ impl Nftables {
             transaction.replace(*destination, old, new);
             count_port(&mut ports, *destination, old, -1);
             count_port(&mut ports, *destination, new, 1);
-            old.into_iter().flat_map(Claim::chains).for_each(|chain| *uses.entry(chain).or_default() -= 1);
-            new.into_iter().flat_map(Claim::chains).for_each(|chain| *uses.entry(chain).or_default() += 1);
+            old.into_iter().flat_map(PortClaim::chains).for_each(|chain| *uses.entry(chain).or_default() -= 1);
+            new.into_iter().flat_map(PortClaim::chains).for_each(|chain| *uses.entry(chain).or_default() += 1);
         }
         let mut prepare = Transaction::new(config);
         for (chain, more) in uses.into_iter().filter(|(_, more)| *more != 0) {
@@ -100,7 +100,7 @@ impl Nftables {
     }
 
     /// Writes the whole table over the one that has the `observed` chains.
-    pub fn everything(&mut self, config: &Config, observed: &BTreeSet<String>) -> Sync {
+    pub fn full_sync(&mut self, config: &Config, observed: &BTreeSet<String>) -> Sync {
         self.written.clear();
         self.cluster_ips.clear();
         let mut ports = BTreeMap::new();
@@ -136,10 +136,10 @@ impl Nftables {
 
     /// Checks the maps with deletions, which fail if a map was flushed. One destination of each kind is enough.
     fn probe_maps(&self, config: &Config) -> String {
-        let (mut transaction, mut sorts) = (Transaction::new(config), BTreeSet::new());
+        let (mut transaction, mut kinds) = (Transaction::new(config), BTreeSet::new());
         for (to, claims) in self.claims.iter().filter(|(to, _)| !self.written.contains_key(to)) {
             let routes = ClientKind::ALL.map(|client| claims[0].route(client).map(|route| route.slots.is_empty()));
-            if sorts.insert((to.ip.is_some(), to.protocol, routes)) {
+            if kinds.insert((to.ip.is_some(), to.protocol, routes)) {
                 transaction.replace(*to, Some(&claims[0]), None);
             }
         }
@@ -163,14 +163,14 @@ impl Nftables {
     }
 
     /// Remembers what the kernel has for a destination before its claims change, and returns that.
-    fn touch(&mut self, destination: Destination) -> Option<&Claim> {
-        let in_force = || self.claims.get(&destination).map(|claims| claims[0].clone());
-        self.written.entry(destination).or_insert_with(in_force).as_deref()
+    fn mark_changed(&mut self, destination: Destination) -> Option<&PortClaim> {
+        let active = || self.claims.get(&destination).map(|claims| claims[0].clone());
+        self.written.entry(destination).or_insert_with(active).as_deref()
     }
 }
 
 /// Counts ports of cluster IPs only, because the other ports of an external address must not be rejected.
-fn count_port(ports: &mut BTreeMap<IpAddr, isize>, destination: Destination, claim: Option<&Claim>, more: isize) {
+fn count_port(ports: &mut BTreeMap<IpAddr, isize>, destination: Destination, claim: Option<&PortClaim>, more: isize) {
     if let Some(ip) = destination.ip
         && claim.is_some_and(|claim| !claim.external)
     {

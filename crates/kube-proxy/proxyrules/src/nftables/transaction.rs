@@ -6,10 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::base::{CLUSTER_IPS, table};
 use super::chain::{self, ClientKind};
-use super::claim::{Claim, Destination, Route};
+use super::claim::{Destination, PortClaim, Route};
 use crate::config::Config;
 
-/// The longest comment that nft takes.
+/// The longest comment that nft accepts.
 const MAX_COMMENT: usize = 128;
 
 /// Collects commands, and orders them so that nothing refers to an object that does not exist.
@@ -29,7 +29,7 @@ impl Transaction {
         Self { table: table(config.family), ..Self::default() }
     }
 
-    /// A command that comes before all rules and elements: `add set`, then the table's name, then `rest`.
+    /// Adds a command that must precede all rules and elements. Its text is `command`, the table's name and `rest`.
     pub fn declare(&mut self, command: &str, rest: &str) {
         let space = if rest.is_empty() { "" } else { " " };
         let _ = writeln!(self.declarations, "{command} {}{space}{rest}", self.table);
@@ -55,8 +55,8 @@ impl Transaction {
         let _ = writeln!(elements.entry(CLUSTER_IPS.to_owned()).or_default(), "  {ip},");
     }
 
-    /// Turns the elements of one claim into those of another.
-    pub fn replace(&mut self, destination: Destination, old: Option<&Claim>, new: Option<&Claim>) {
+    /// Updates the map elements of a destination whose active claim changes from `old` to `new`.
+    pub fn replace(&mut self, destination: Destination, old: Option<&PortClaim>, new: Option<&PortClaim>) {
         for client in ClientKind::ALL {
             let (old, new) = (ClaimRoute::of(old, client), ClaimRoute::of(new, client));
             if old.is_some() || new.is_some() {
@@ -122,12 +122,12 @@ impl Transaction {
 /// A claim and its route for one kind of client.
 #[derive(Clone, Copy)]
 struct ClaimRoute<'a> {
-    claim: &'a Claim,
+    claim: &'a PortClaim,
     route: &'a Route,
 }
 
 impl<'a> ClaimRoute<'a> {
-    fn of(claim: Option<&'a Claim>, client: ClientKind) -> Option<Self> {
+    fn of(claim: Option<&'a PortClaim>, client: ClientKind) -> Option<Self> {
         claim.and_then(|claim| Some(Self { claim, route: claim.route(client)? }))
     }
 

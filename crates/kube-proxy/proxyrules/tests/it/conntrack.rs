@@ -34,7 +34,7 @@ fn stale<const N: usize>(before: &[&str], after: &[&str], entries: [&str; N]) ->
 }
 
 #[test]
-fn flows_to_removed_endpoints_go() {
+fn flows_to_removed_endpoints_are_deleted() {
     // The third is to an address that the Node does not list, the last to another Service.
     let entries = [
         "172.30.0.10:53>10.1.0.1:80",
@@ -48,7 +48,7 @@ fn flows_to_removed_endpoints_go() {
 }
 
 #[test]
-fn a_first_endpoint_ends_only_the_flows_that_lead_nowhere() {
+fn a_first_endpoint_deletes_only_untranslated_flows() {
     let entries =
         ["172.30.0.10:53>172.30.0.10:53", "192.168.7.7:30053>192.168.7.7:30053", "172.30.0.10:53>10.1.0.2:80"];
     assert_eq!(stale(&[], &["10.1.0.2"], entries), [true, true, false]);

@@ -11,7 +11,7 @@ fn chains_named(restore: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_endpoint_more_touches_only_its_service() {
+fn an_added_endpoint_rewrites_only_its_service() {
     let one = slice("ns1", "svc1", &[("10.180.0.1", "a", json!({}))]);
     let other = slice("ns2", "svc2", &[("10.180.0.9", "a", json!({}))]);
     let services = [service("ns1", "svc1", "172.30.0.41", json!({})), service("ns2", "svc2", "172.30.0.42", json!({}))];
@@ -44,7 +44,7 @@ fn a_deleted_service_leaves_no_chain() {
 }
 
 #[test]
-fn a_full_sync_adds_missing_jumps_and_removes_strange_chains() {
+fn a_full_sync_adds_missing_jumps_and_removes_stale_chains() {
     let save = "*nat\n:PREROUTING ACCEPT [0:0]\n:KUBE-SVC-AAAAAAAAAAAAAAAA - [0:0]\n:KUBE-SERVICES - [0:0]\n\
                 :COX-PODNET-MASQ - [0:0]\n\
                 -A PREROUTING -m comment --comment \"kubernetes service portals\" -j KUBE-SERVICES\nCOMMIT\n";
@@ -147,7 +147,7 @@ fn a_health_check_is_open_and_counts_whatever_the_first_port_has() {
 }
 
 #[test]
-fn a_balancers_addresses_count_against_the_bound() {
+fn load_balancer_ips_count_against_the_port_limit() {
     let service = with_ingress(service("ns", "svc", "172.30.0.41", json!({})), "1.2.3.4");
     assert_eq!(proxyrules::bounds::ports_of_service(&service), 50_000);
 }

@@ -49,7 +49,7 @@ impl Store {
         effect
     }
 
-    fn changed(&mut self) -> Effect {
+    fn bump_revision(&mut self) -> Effect {
         self.revision += 1;
         Effect::None
     }
@@ -72,7 +72,7 @@ impl Store {
             return Effect::None;
         }
         self.enabled = false;
-        self.changed();
+        self.bump_revision();
         Effect::Disabled
     }
 
@@ -86,7 +86,7 @@ impl Store {
         let no_password = r.options.is_some_and(|options| options.no_password);
         let password = if no_password { String::new() } else { r.hashed_password };
         self.users.insert(r.name, User { password, no_password, ..User::default() });
-        Ok(self.changed())
+        Ok(self.bump_revision())
     }
 
     fn user_delete(&mut self, r: pb::AuthUserDeleteRequest) -> Result<Effect, Error> {
@@ -94,7 +94,7 @@ impl Store {
             return Err(Error::InvalidManagement);
         }
         self.users.remove(&r.name).ok_or(Error::UserNotFound)?;
-        self.changed();
+        self.bump_revision();
         Ok(Effect::Revoked(r.name))
     }
 
@@ -103,7 +103,7 @@ impl Store {
         if !user.no_password {
             user.password = r.hashed_password;
         }
-        self.changed();
+        self.bump_revision();
         Ok(Effect::Revoked(r.name))
     }
 
@@ -116,8 +116,8 @@ impl Store {
         if !user.roles.insert(r.role) {
             return Ok(Effect::None);
         }
-        self.refresh(&r.user);
-        Ok(self.changed())
+        self.merge_permissions(&r.user);
+        Ok(self.bump_revision())
     }
 
     fn user_revoke_role(&mut self, r: &pb::AuthUserRevokeRoleRequest) -> Result<Effect, Error> {
@@ -128,8 +128,8 @@ impl Store {
         if !user.roles.remove(&r.role) {
             return Err(Error::RoleNotGranted);
         }
-        self.refresh(&r.name);
-        Ok(self.changed())
+        self.merge_permissions(&r.name);
+        Ok(self.bump_revision())
     }
 
     fn role_add(&mut self, r: pb::AuthRoleAddRequest) -> Result<Effect, Error> {
@@ -140,7 +140,7 @@ impl Store {
             return Err(Error::RoleExists);
         }
         self.roles.insert(r.name, Role::new());
-        Ok(self.changed())
+        Ok(self.bump_revision())
     }
 
     fn role_delete(&mut self, role: &str) -> Result<Effect, Error> {
@@ -150,9 +150,9 @@ impl Store {
         self.roles.remove(role).ok_or(Error::RoleNotFound)?;
         for user in self.users_with(role) {
             self.users.get_mut(&user).expect("just found").roles.remove(role);
-            self.refresh(&user);
+            self.merge_permissions(&user);
         }
-        Ok(self.changed())
+        Ok(self.bump_revision())
     }
 
     fn users_with(&self, role: &str) -> BTreeSet<String> {
@@ -166,21 +166,22 @@ impl Store {
         }
         let kind = Type::try_from(permission.perm_type).map_err(|_| Error::InvalidManagement)?;
         let role = self.roles.get_mut(&r.name).ok_or(Error::RoleNotFound)?;
-        role.insert((own(&permission.key), own(&permission.range_end)), kind);
-        self.refresh_role(&r.name);
-        Ok(self.changed())
+        // Copy the keys, so that they do not keep the request's buffer alive.
+        role.insert((Bytes::copy_from_slice(&permission.key), Bytes::copy_from_slice(&permission.range_end)), kind);
+        self.merge_permissions_of_role(&r.name);
+        Ok(self.bump_revision())
     }
 
     fn role_revoke_permission(&mut self, r: pb::AuthRoleRevokePermissionRequest) -> Result<Effect, Error> {
         let role = self.roles.get_mut(&r.role).ok_or(Error::RoleNotFound)?;
         role.remove(&(r.key, r.range_end)).ok_or(Error::PermissionNotGranted)?;
-        self.refresh_role(&r.role);
-        Ok(self.changed())
+        self.merge_permissions_of_role(&r.role);
+        Ok(self.bump_revision())
     }
 
-    fn refresh_role(&mut self, role: &str) {
+    fn merge_permissions_of_role(&mut self, role: &str) {
         for user in self.users_with(role) {
-            self.refresh(&user);
+            self.merge_permissions(&user);
         }
     }
 
@@ -193,11 +194,6 @@ impl Store {
         }
         Ok(Effect::Assigned { token: format!("{}.{index}", r.token), user: r.user })
     }
-}
-
-/// Copies bytes that will be stored, so that they do not keep the request's buffer alive.
-fn own(bytes: &Bytes) -> Bytes {
-    Bytes::copy_from_slice(bytes)
 }
 
 #[cfg(test)]

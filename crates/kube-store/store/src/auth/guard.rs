@@ -11,12 +11,12 @@ use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::kvraft::auth_change::Change;
 
 #[derive(Clone, Copy)]
-pub struct Guard<'a> {
+pub struct PermissionChecker<'a> {
     pub(super) store: &'a Store,
     pub(super) principal: &'a Principal,
 }
 
-impl<'a> Guard<'a> {
+impl<'a> PermissionChecker<'a> {
     /// Returns the user to check, or `None` if authentication is disabled or the principal is a member.
     fn caller(&self) -> Result<Option<&'a Caller>, Error> {
         match self.principal {
@@ -32,7 +32,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Returns the principal's permissions, or `None` if it is unrestricted.
-    fn limits(&self) -> Result<Option<&'a Permissions>, Error> {
+    fn restrictions(&self) -> Result<Option<&'a Permissions>, Error> {
         let Some(caller) = self.caller()? else {
             return Ok(None);
         };
@@ -44,7 +44,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Requires any authenticated user.
-    pub fn identified(&self) -> Result<(), Error> {
+    pub fn authenticated(&self) -> Result<(), Error> {
         self.caller().map(|_| ())
     }
 
@@ -59,7 +59,7 @@ impl<'a> Guard<'a> {
     }
 
     fn check(&self, may: impl FnOnce(&Permissions) -> bool) -> Result<(), Error> {
-        match self.limits()? {
+        match self.restrictions()? {
             Some(permissions) if !may(permissions) => Err(Error::PermissionDenied),
             _ => Ok(()),
         }

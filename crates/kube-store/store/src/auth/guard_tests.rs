@@ -38,7 +38,7 @@ fn principal(store: &Store, user: &str) -> Principal {
 }
 
 /// Runs the same check as ann and as root. Root is always allowed.
-fn check(check: impl Fn(Guard<'_>) -> Result<(), Error>, expected: Result<(), Error>) {
+fn check(check: impl Fn(PermissionChecker<'_>) -> Result<(), Error>, expected: Result<(), Error>) {
     let store = store();
     assert_eq!(check(store.guard(&principal(&store, "ann"))), expected);
     assert_eq!(check(store.guard(&principal(&store, ROOT))), Ok(()));
@@ -134,7 +134,7 @@ fn a_lease_is_judged_by_its_keys() {
 #[test]
 fn administration() {
     check(|g| g.admin(), DENIED);
-    check(|g| g.identified(), Ok(()));
+    check(|g| g.authenticated(), Ok(()));
     check(|g| g.user_get("ann"), Ok(()));
     check(|g| g.user_get(ROOT), DENIED);
     check(|g| g.role_get("writer"), Ok(()));

@@ -23,7 +23,7 @@ mod permissions;
 mod store;
 
 pub use change::Effect;
-pub use guard::Guard;
+pub use guard::PermissionChecker;
 pub use store::Store;
 
 use crate::pb::kvraft;
@@ -33,7 +33,6 @@ use crate::pb::kvraft::command::Op;
 /// The name of the superuser, and of the role that grants all permissions.
 pub const ROOT: &str = "root";
 
-/// An authentication or authorization failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("etcdserver: root user does not exist")]
@@ -91,7 +90,7 @@ pub struct Caller {
 
 impl Principal {
     /// Wraps a command with this principal, for the Raft log.
-    pub fn sign(self, op: Op) -> Op {
+    pub fn attach_to(self, op: Op) -> Op {
         let by = match self {
             Principal::Anonymous => return op,
             Principal::User(Caller { user, revision }) => By::Caller(kvraft::Caller { user, revision }),
@@ -102,8 +101,8 @@ impl Principal {
     }
 }
 
-/// Splits a command from [`Principal::sign`] into its principal and its operation.
-pub fn attribution(op: Op) -> (Principal, Op) {
+/// Splits a command from [`Principal::attach_to`] into its principal and its operation.
+pub fn split_principal(op: Op) -> (Principal, Op) {
     let Op::Attributed(attributed) = op else {
         return (Principal::Anonymous, op);
     };
@@ -113,11 +112,11 @@ pub fn attribution(op: Op) -> (Principal, Op) {
         None => Principal::Anonymous,
     };
     let inner = attributed.command.and_then(|command| command.op);
-    (principal, inner.expect("whoever decoded the command looked inside"))
+    (principal, inner.expect("decoding rejects a command without an operation"))
 }
 
 /// Returns the operation without its principal, or `None` if this version does not know the operation.
-pub fn attributed(op: &Op) -> Option<&Op> {
+pub fn inner_op(op: &Op) -> Option<&Op> {
     match op {
         Op::Attributed(attributed) => attributed.command.as_ref()?.op.as_ref(),
         op => Some(op),

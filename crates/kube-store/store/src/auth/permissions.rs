@@ -22,11 +22,7 @@ impl Ranges {
         let mut merged: Vec<(Bytes, End)> = Vec::with_capacity(ranges.len());
         for (start, end) in ranges {
             match merged.last_mut() {
-                Some((_, last)) if *last >= End::Before(start.clone()) => {
-                    if end > *last {
-                        *last = end;
-                    }
-                }
+                Some((_, last)) if *last >= End::Before(start.clone()) => *last = end.max(last.clone()),
                 _ => merged.push((start, end)),
             }
         }
@@ -44,12 +40,7 @@ impl Ranges {
 fn span(keys: &KeyRange) -> (Bytes, End) {
     let start = keys.start().clone();
     let end = match keys {
-        KeyRange::Single(key) => {
-            let mut next = Vec::with_capacity(key.len() + 1);
-            next.extend_from_slice(key);
-            next.push(0);
-            End::Before(next.into())
-        }
+        KeyRange::Single(key) => End::Before([&key[..], &[0]].concat().into()),
         KeyRange::Between(_, end) => End::Before(end.clone()),
         KeyRange::From(_) => End::Open,
     };
@@ -153,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_that_make_sense() {
+    fn only_valid_ranges_can_be_granted() {
         for (key, end, expected) in [
             ("a", "", true),
             ("a", "b", true),

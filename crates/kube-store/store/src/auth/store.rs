@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mvcc::KeyRange;
 
-use super::guard::Guard;
+use super::guard::PermissionChecker;
 use super::permissions::Permissions;
 use super::{Error, Principal, ROOT};
 use crate::pb::{authpb, kvraft};
@@ -56,9 +56,8 @@ impl Store {
         self.revision
     }
 
-    /// Returns the permission checks for `principal`.
-    pub fn guard<'a>(&'a self, principal: &'a Principal) -> Guard<'a> {
-        Guard { store: self, principal }
+    pub fn guard<'a>(&'a self, principal: &'a Principal) -> PermissionChecker<'a> {
+        PermissionChecker { store: self, principal }
     }
 
     /// Returns the user's password hash. The error does not reveal whether the user is unknown or has no password.
@@ -97,8 +96,8 @@ impl Store {
         Ok(to_wire(permissions))
     }
 
-    /// Recomputes a user's merged permissions.
-    pub(super) fn refresh(&mut self, user: &str) {
+    /// Recomputes a user's permissions from their roles.
+    pub(super) fn merge_permissions(&mut self, user: &str) {
         let Some(user) = self.users.get_mut(user) else {
             return;
         };
@@ -112,6 +111,7 @@ impl Store {
         user.permissions = Permissions::merge(permissions.iter().map(|(keys, kind)| (keys, *kind)));
     }
 
+    /// Returns the users and roles in the form that a checkpoint's header stores.
     pub fn head(&self) -> kvraft::Auth {
         let user = |(name, user): (&String, &User)| authpb::User {
             name: Bytes::copy_from_slice(name.as_bytes()),
@@ -162,7 +162,7 @@ impl Store {
             roles: head.roles.into_iter().map(role).collect(),
         };
         for name in store.users() {
-            store.refresh(&name);
+            store.merge_permissions(&name);
         }
         store
     }

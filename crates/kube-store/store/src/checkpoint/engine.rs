@@ -32,7 +32,7 @@ pub struct Engine {
     /// The file and its directory. Absent with the simulated disks of tests.
     file: Option<(File, PathBuf)>,
     /// There are non-durable commits since the last durable one.
-    halfway: bool,
+    has_undurable_commits: bool,
     /// This process made the last commit, so redb can open the file again without walking it.
     has_committed: bool,
 }
@@ -50,12 +50,8 @@ impl Open {
 }
 
 impl Engine {
-    pub fn open(path: &Path) -> Result<Engine> {
-        Engine::open_with(path, false)
-    }
-
     /// Skips redb's integrity check if the caller has `verified` every page.
-    pub fn open_with(path: &Path, verified: bool) -> Result<Engine> {
+    pub fn open(path: &Path, verified: bool) -> Result<Engine> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
         let file = file.map(|file| (file, path.parent().unwrap_or(path).to_owned()));
         let engine =
@@ -75,7 +71,7 @@ impl Engine {
     }
 
     fn of(open: Open, file: Option<(File, PathBuf)>) -> Engine {
-        Engine { open: open.into(), file, halfway: false, has_committed: false }
+        Engine { open: open.into(), file, has_undurable_commits: false, has_committed: false }
     }
 
     /// Returns the database, which is opened again if it was suspended.
@@ -100,7 +96,7 @@ impl Engine {
     ///
     /// Closing is not allowed to write, so it cannot fail on a full disk. The file stays as after a crash.
     pub fn suspend(&mut self) -> bool {
-        if self.halfway || !self.has_committed || self.file.is_none() {
+        if self.has_undurable_commits || !self.has_committed || self.file.is_none() {
             return false;
         }
         self.open.take().inspect(|open| open.is_frozen.store(true, Ordering::Relaxed)).is_some()
@@ -114,12 +110,12 @@ impl Engine {
     /// Runs the last transaction of a checkpoint, and makes it and all earlier ones durable.
     pub fn finish<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         let done = self.write(Durability::Immediate, body)?;
-        (self.halfway, self.has_committed) = (false, true);
+        (self.has_undurable_commits, self.has_committed) = (false, true);
         Ok(done)
     }
 
     fn write<T>(&mut self, durability: Durability, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
-        self.halfway = true;
+        self.has_undurable_commits = true;
         let mut transaction = self.db()?.begin_write()?;
         // Saves the allocator's state, which redb otherwise rebuilds from the whole file after a crash.
         transaction.set_quick_repair(matches!(durability, Durability::Immediate));
@@ -137,7 +133,7 @@ impl Drop for Engine {
     /// Closing the database makes every step durable. After a failure between steps, that would store a partial
     /// checkpoint, so the database is leaked instead and the file stays as after a crash.
     fn drop(&mut self) {
-        if self.halfway {
+        if self.has_undurable_commits {
             mem::forget(self.open.take());
         }
     }

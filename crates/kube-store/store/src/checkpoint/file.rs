@@ -15,14 +15,14 @@ use raftlog::reserve;
 use redb::{BackendError, StorageBackend};
 
 /// The read-ahead size. A larger one would slow down random reads more than it speeds up sequential ones.
-const AHEAD_BYTES: usize = 32 << 10;
-/// Syncing more at once would delay the log's syncs on the same disk, and so every write.
+const READ_AHEAD_BYTES: usize = 32 << 10;
+/// The file is synced after this many bytes. A larger sync would delay WAL syncs on the same disk, and so every write.
 const MAX_UNSYNCED_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]
 pub struct Storage {
     file: File,
-    /// The directory whose reserve is used when the disk is full.
+    /// The directory whose reserved space is used when the disk is full.
     dir: PathBuf,
     unsynced_bytes: AtomicUsize,
     ahead: Mutex<ReadAhead>,
@@ -46,7 +46,7 @@ impl ReadAhead {
 
     fn fill(&mut self, file: &File, begin: u64) -> io::Result<()> {
         self.begin = begin;
-        self.bytes.resize(AHEAD_BYTES, 0);
+        self.bytes.resize(READ_AHEAD_BYTES, 0);
         let read = file.read_at(&mut self.bytes, begin);
         self.bytes.truncate(*read.as_ref().unwrap_or(&0));
         read.map(drop)
@@ -81,9 +81,9 @@ impl StorageBackend for Storage {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut ahead = self.ahead.lock();
-        let goes_on = offset.wrapping_sub(ahead.last) <= AHEAD_BYTES as u64;
+        let is_sequential = offset.wrapping_sub(ahead.last) <= READ_AHEAD_BYTES as u64;
         ahead.last = offset;
-        if goes_on && ahead.get(offset, out.len()).is_none() {
+        if is_sequential && ahead.get(offset, out.len()).is_none() {
             ahead.fill(&self.file, offset)?;
         }
         match ahead.get(offset, out.len()) {

@@ -6,19 +6,20 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use mvcc::{KeyValue, Revision};
 use prost::Message;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableError};
 
-use super::record::{Joiner, Key};
+use super::record::{Key, Reassembler};
 use super::redb::{HEAD, META, RECORDS, entry_bytes};
 use crate::pb::kvraft;
 use crate::state::State;
 
 /// The number of records that the reader thread passes on at once, so that the threads seldom wait for each other.
-const BATCH: usize = 512;
+const BATCH_RECORDS: usize = 512;
 /// The number of batches that the reader thread may be ahead.
-const BATCHES: usize = 8;
+const MAX_QUEUED_BATCHES: usize = 8;
 
 type Batch = Vec<(Revision, KeyValue)>;
 
@@ -28,7 +29,7 @@ pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
     let read = db.begin_read().context("cannot read the checkpoint")?;
     let records = read.open_table(RECORDS).context("cannot read the checkpoint")?;
     thread::scope(|scope| {
-        let (batches, read) = sync_channel(BATCHES);
+        let (batches, read) = sync_channel(MAX_QUEUED_BATCHES);
         let reader = scope.spawn(|| read_all(&records, batches));
         let state = State::restore(head, read.into_iter().flatten());
         // After a read error, the state is incomplete.
@@ -37,7 +38,7 @@ pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
     })
 }
 
-/// Returns the checkpoint's head, or `None` if no checkpoint was ever saved.
+/// Returns the checkpoint's header, or `None` if no checkpoint was ever saved.
 pub fn head(db: &Database) -> Result<Option<kvraft::Head>> {
     let read = db.begin_read().context("cannot read the checkpoint")?;
     let meta = match read.open_table(META) {
@@ -51,14 +52,17 @@ pub fn head(db: &Database) -> Result<Option<kvraft::Head>> {
 /// Sends all records to `batches`, and returns the total size of their entries.
 fn read_all(records: &ReadOnlyTable<Key, &'static [u8]>, batches: SyncSender<Batch>) -> Result<u64> {
     let (mut read, mut bytes) = (0, 0);
-    let mut joiner = Joiner::default();
-    let mut batch = Vec::with_capacity(BATCH);
+    let mut reassembler = Reassembler::default();
+    let mut batch = Vec::with_capacity(BATCH_RECORDS);
     for entry in records.iter().context("cannot read the checkpoint")? {
         let (key, piece) = entry.context("cannot read the checkpoint")?;
         read += 1;
         bytes += entry_bytes(piece.value());
-        batch.extend(joiner.join(key.value(), piece.value())?);
-        if batch.len() == BATCH && batches.send(mem::replace(&mut batch, Vec::with_capacity(BATCH))).is_err() {
+        let with_value = |kv, value: &[u8]| KeyValue { value: Bytes::copy_from_slice(value), ..kv };
+        batch.extend(reassembler.join(key.value(), piece.value(), with_value)?);
+        if batch.len() == BATCH_RECORDS
+            && batches.send(mem::replace(&mut batch, Vec::with_capacity(BATCH_RECORDS))).is_err()
+        {
             // The receiver failed to build the state, and reports that error itself.
             return Ok(bytes);
         }

@@ -67,19 +67,14 @@ pub fn pieces(revision: Revision, encoded: &[u8]) -> impl Iterator<Item = (Key, 
 
 /// Reassembles records from their pieces, one record at a time.
 #[derive(Default)]
-pub struct Joiner {
+pub struct Reassembler {
     encoded: Vec<u8>,
     next: u32,
 }
 
-impl Joiner {
-    /// Takes the next piece and returns the record that it completes.
-    pub fn join(&mut self, key: Key, piece: &[u8]) -> Result<Option<(Revision, KeyValue)>> {
-        self.join_with(key, piece, |kv, value| KeyValue { value: Bytes::copy_from_slice(value), ..kv })
-    }
-
-    /// Like [`Joiner::join`]. `build` gets the record and its value separately.
-    pub fn join_with<T>(
+impl Reassembler {
+    /// Takes the next piece and returns the record that it completes. `build` gets the record and its value separately.
+    pub fn join<T>(
         &mut self,
         (main, sub, number): Key,
         piece: &[u8],
@@ -109,10 +104,10 @@ mod tests {
     use crate::convert;
 
     #[test]
-    fn records_of_every_length_come_back() {
+    fn records_of_every_length_round_trip() {
         let at = Revision { main: 7, sub: 3 };
         let mut encoded = Vec::new();
-        let mut joiner = Joiner::default();
+        let mut reassembler = Reassembler::default();
         for length in (0..3 * PIECE_BYTES).step_by(7).chain(PIECE_BYTES - 40..PIECE_BYTES + 1) {
             let value = vec![1; length].into();
             let kv = KeyValue { key: "k".into(), value, mod_revision: 7, version: 1, ..KeyValue::default() };
@@ -120,15 +115,17 @@ mod tests {
             let mut joined = None;
             for (key, piece) in pieces(at, &encoded) {
                 assert!(joined.is_none(), "complete before its last piece");
-                joined = joiner.join(key, piece).expect("undamaged");
+                joined = reassembler
+                    .join(key, piece, |kv, value| KeyValue { value: Bytes::copy_from_slice(value), ..kv })
+                    .expect("undamaged");
             }
             assert_eq!(joined, Some((at, kv)), "{length}");
         }
-        assert!(joiner.join((7, 3, 1), &[]).is_err(), "the first piece is missing");
+        assert!(reassembler.join((7, 3, 1), &[], |_, _| ()).is_err(), "the first piece is missing");
     }
 
     #[test]
-    fn the_message_is_the_wires() {
+    fn a_record_is_encoded_as_etcds_key_value() {
         let (create_revision, mod_revision, version, lease) = (1, 2, 3, 4);
         let kv = KeyValue { key: "k".into(), value: "v".into(), create_revision, mod_revision, version, lease };
         let mut encoded = Vec::new();

@@ -12,7 +12,6 @@
 //! Opening verifies the checksum of every page, because redb can panic if it reads a damaged page later.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
 use std::iter::Peekable;
 use std::ops::{Bound, RangeInclusive};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -25,11 +24,11 @@ use prost::Message;
 use raftlog::reserve;
 use redb::{Database, Range, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 
-use super::Checkpoint;
 use super::engine::{Engine, STEP_BYTES};
 use super::load;
 use super::record::{self, Key};
 use super::scan::scan;
+use crate::fileutil::{self, sync_dir};
 use crate::pb::kvraft;
 use crate::state::State;
 
@@ -42,20 +41,20 @@ pub const MAX_SPACE_PERCENT: u64 = 150;
 const KEPT_SPACE_BYTES: u64 = 16 << 20;
 /// redb's overhead per entry: the key and the value's end offset.
 const ENTRY_OVERHEAD_BYTES: usize = size_of::<(i64, i64, u32)>();
-const WRITING: &str = "cannot write the checkpoint";
+const WRITE_FAILED: &str = "cannot write the checkpoint";
 
 pub(super) const RECORDS: TableDefinition<Key, &[u8]> = TableDefinition::new("records");
 pub(super) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 pub(super) const HEAD: &str = "head";
 
-pub struct Redb {
+pub struct Checkpoint {
     path: PathBuf,
     engine: Engine,
     /// The total size of the records' entries, without unused space.
     entry_bytes: u64,
     /// The highest `entry_bytes` since the file was last rewritten.
     peak_bytes: u64,
-    /// The state and `entry_bytes` that opening found, until they are loaded or outdated.
+    /// The state and `entry_bytes` that [`Checkpoint::open`] read. They are kept for `load`, and dropped by a write.
     scanned: Option<(State, u64)>,
 }
 
@@ -63,16 +62,16 @@ pub(super) fn entry_bytes(piece: &[u8]) -> u64 {
     u64::try_from(piece.len() + ENTRY_OVERHEAD_BYTES).expect("usize fits u64")
 }
 
-impl Redb {
-    pub fn open(dir: &Path) -> Result<Redb> {
+impl Checkpoint {
+    pub fn open(dir: &Path) -> Result<Checkpoint> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let path = dir.join("state.redb");
         let temporary = temporary(&path);
-        remove_if_there(&temporary)?;
-        let there = path.try_exists().with_context(|| format!("cannot check whether {} exists", path.display()))?;
-        if !there {
-            let engine = rename_into_place(Engine::open(&temporary)?, &temporary, &path)?;
-            return Ok(Redb { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: None });
+        fileutil::remove(&temporary)?;
+        let exists = path.try_exists().with_context(|| format!("cannot check whether {} exists", path.display()))?;
+        if !exists {
+            let engine = rename_into_place(Engine::open(&temporary, false)?, &temporary, &path)?;
+            return Ok(Checkpoint { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: None });
         }
         let file = File::open(&path).with_context(|| format!("cannot open the checkpoint {}", path.display()))?;
         let start = Instant::now();
@@ -81,15 +80,15 @@ impl Redb {
             Ok((_, bytes)) => tracing::info!(bytes, took_ms = start.elapsed().as_millis(), "loaded the checkpoint"),
             Err(error) => tracing::info!(reason = format!("{error:#}"), "running a full check of the checkpoint"),
         }
-        let engine = Engine::open_with(&path, scanned.is_ok())?;
-        Ok(Redb { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: scanned.ok() })
+        let engine = Engine::open(&path, scanned.is_ok())?;
+        Ok(Checkpoint { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: scanned.ok() })
     }
 
     #[cfg(test)]
-    pub fn on(backend: impl redb::StorageBackend) -> Result<Redb> {
+    pub fn on(backend: impl redb::StorageBackend) -> Result<Checkpoint> {
         let scanned = scan(&|offset, out| backend.read(offset, out).map_err(std::io::Error::other)).ok();
         let engine = Engine::on(backend, scanned.is_some())?;
-        Ok(Redb { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
+        Ok(Checkpoint { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
     }
 
     /// Copies the live entries to a new file, which replaces the old one. Returns false if the disk has no room.
@@ -98,20 +97,20 @@ impl Redb {
             return Ok(false);
         }
         let temporary = temporary(&self.path);
-        remove_if_there(&temporary)?;
-        let copied = Engine::open(&temporary).and_then(|mut fresh| copy(self.engine.db()?, &mut fresh).map(|()| fresh));
+        fileutil::remove(&temporary)?;
+        let copied =
+            Engine::open(&temporary, false).and_then(|mut fresh| copy(self.engine.db()?, &mut fresh).map(|()| fresh));
         if copied.is_err() && !reserve::has_room(&self.path, KEPT_SPACE_BYTES) {
             // A failed engine keeps its file open, so only truncation frees the space.
             let _ = File::create(&temporary);
-            return remove_if_there(&temporary).map(|()| false);
+            return fileutil::remove(&temporary).map(|()| false);
         }
         self.engine = rename_into_place(copied.context("cannot defragment the checkpoint")?, &temporary, &self.path)?;
         Ok(true)
     }
-}
 
-impl Checkpoint for Redb {
-    fn load(&mut self) -> Result<Option<State>> {
+    /// Loads the last complete checkpoint, if there is one.
+    pub fn load(&mut self) -> Result<Option<State>> {
         let loaded = match self.scanned.take() {
             None => load::load(self.engine.db()?)?,
             scanned => scanned,
@@ -120,36 +119,41 @@ impl Checkpoint for Redb {
             return Ok(None);
         };
         self.entry_bytes = entry_bytes;
-        // The peak is not stored. Assume one that explains the file's size, so that a restart causes no rewrite.
+        // The peak is not stored. Derive it from the file's size, so that a restart does not trigger defragmentation.
         self.peak_bytes = entry_bytes.max(self.size_on_disk() * 100 / MAX_SPACE_PERCENT);
         Ok(Some(state))
     }
 
-    fn is_installed(&self) -> Result<bool> {
+    /// Returns whether the last checkpoint is a snapshot from the leader, after which the log had to be reset.
+    pub fn is_installed(&self) -> Result<bool> {
         Ok(load::head(self.engine.db()?)?.is_some_and(|head| head.installed))
     }
 
-    fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()> {
+    /// Durably applies `changes`. The written revisions must be newer than all that were saved before.
+    pub fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()> {
         self.scanned = None;
         let Unsaved { written, mut removed, .. } = changes;
         removed.sort_unstable();
-        let gone = remove(&mut self.engine, &removed)?;
+        let removed_bytes = remove(&mut self.engine, &removed)?;
         let added = append(&mut self.engine, &written)?;
         finish(&mut self.engine, head)?;
-        self.entry_bytes = (self.entry_bytes + added).saturating_sub(gone);
+        self.entry_bytes = (self.entry_bytes + added).saturating_sub(removed_bytes);
         Ok(())
     }
 
-    fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Record)]) -> Result<()> {
+    /// Durably replaces the whole checkpoint.
+    pub fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Record)]) -> Result<()> {
         self.scanned = None;
-        self.engine.step(|transaction| Ok(transaction.delete_table(RECORDS)?)).context(WRITING)?;
+        self.engine.step(|transaction| Ok(transaction.delete_table(RECORDS)?)).context(WRITE_FAILED)?;
         let added = append(&mut self.engine, records)?;
         finish(&mut self.engine, head)?;
         self.entry_bytes = added;
         Ok(())
     }
 
-    fn tidy(&mut self, is_requested: bool) -> Result<()> {
+    /// Rewrites the file if too much of it is unused, which delays the next checkpoint. Unless a user requested it,
+    /// space that new writes are likely to reuse is kept.
+    pub fn defragment_if_sparse(&mut self, is_requested: bool) -> Result<()> {
         self.peak_bytes = self.peak_bytes.max(self.entry_bytes);
         // A periodic compaction removes up to half of the entries, and new writes soon need that space again.
         let needed = if is_requested { self.entry_bytes } else { self.peak_bytes.min(2 * self.entry_bytes) };
@@ -168,12 +172,13 @@ impl Checkpoint for Redb {
         Ok(())
     }
 
-    fn release_memory(&mut self) -> bool {
+    /// Frees redb's cache without writing anything. Returns whether there was one to free.
+    pub fn release_memory(&mut self) -> bool {
         self.engine.suspend()
     }
 
     /// Counts allocated blocks, because the file is sparse beyond the pages that were ever used.
-    fn size_on_disk(&self) -> u64 {
+    pub fn size_on_disk(&self) -> u64 {
         fs::metadata(&self.path).map_or(0, |file| file.blocks() * 512)
     }
 }
@@ -185,20 +190,20 @@ fn finish(engine: &mut Engine, head: &kvraft::Head) -> Result<()> {
         transaction.open_table(META)?.insert(HEAD, &head.encode_to_vec()[..])?;
         Ok(())
     });
-    last.context(WRITING)
+    last.context(WRITE_FAILED)
 }
 
 /// Appends records, and returns the total size of their entries.
 fn append(engine: &mut Engine, written: &[(Revision, Record)]) -> Result<u64> {
     let mut bytes = 0;
-    for records in by_bytes(written) {
-        bytes += engine.step(|transaction| append_all(transaction, records)).context(WRITING)?;
+    for records in split_into_steps(written) {
+        bytes += engine.step(|transaction| append_all(transaction, records)).context(WRITE_FAILED)?;
     }
     Ok(bytes)
 }
 
 /// Splits records into chunks of about [`STEP_BYTES`].
-fn by_bytes(written: &[(Revision, Record)]) -> impl Iterator<Item = &[(Revision, Record)]> {
+fn split_into_steps(written: &[(Revision, Record)]) -> impl Iterator<Item = &[(Revision, Record)]> {
     let mut bytes = 0;
     written.chunk_by(move |(_, kv), _| {
         bytes += kv.bytes() + ENTRY_OVERHEAD_BYTES;
@@ -228,9 +233,9 @@ fn append_all(transaction: &WriteTransaction, written: &[(Revision, Record)]) ->
 fn remove(engine: &mut Engine, removed: &[Revision]) -> Result<u64> {
     let mut bytes = 0;
     for part in removed.chunks(REMOVED_PER_STEP) {
-        read_ahead(engine.db()?, part).context(WRITING)?;
+        read_ahead(engine.db()?, part).context(WRITE_FAILED)?;
         let step = |transaction: &WriteTransaction| remove_all(&mut transaction.open_table(RECORDS)?, part);
-        bytes += engine.step(step).context(WRITING)?;
+        bytes += engine.step(step).context(WRITE_FAILED)?;
     }
     Ok(bytes)
 }
@@ -251,9 +256,9 @@ fn remove_all(records: &mut Table<Key, &[u8]>, removed: &[Revision]) -> Result<u
     let mut bytes = 0;
     for run in runs(removed) {
         records.retain_in(pieces_of(run), |(main, sub, _), piece| {
-            let goes = run.binary_search(&Revision { main, sub }).is_ok();
-            bytes += if goes { entry_bytes(piece) } else { 0 };
-            !goes
+            let is_removed = run.binary_search(&Revision { main, sub }).is_ok();
+            bytes += if is_removed { entry_bytes(piece) } else { 0 };
+            !is_removed
         })?;
     }
     Ok(bytes)
@@ -274,7 +279,7 @@ fn copy(from: &Database, to: &mut Engine) -> Result<()> {
     let records = read.open_table(RECORDS)?;
     let mut entries = records.iter()?.peekable();
     while entries.peek().is_some() {
-        to.step(|transaction| copy_some(&mut entries, transaction))?;
+        to.step(|transaction| copy_step(&mut entries, transaction))?;
     }
     let meta = read.open_table(META)?;
     to.finish(|transaction| {
@@ -289,7 +294,7 @@ fn copy(from: &Database, to: &mut Engine) -> Result<()> {
 }
 
 /// Copies about [`STEP_BYTES`] of entries.
-fn copy_some(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTransaction) -> Result<()> {
+fn copy_step(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTransaction) -> Result<()> {
     let mut records = to.open_table(RECORDS)?;
     let mut end = records.upper_bound_mut(Bound::<Key>::Unbounded)?;
     let mut bytes = 0;
@@ -316,16 +321,4 @@ fn rename_into_place(engine: Engine, temporary: &Path, path: &Path) -> Result<En
 
 fn temporary(path: &Path) -> PathBuf {
     path.with_extension("redb.new")
-}
-
-fn remove_if_there(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("cannot remove {}", path.display())),
-    }
-}
-
-fn sync_dir(dir: &Path) -> Result<()> {
-    let synced = File::open(dir).and_then(|dir| dir.sync_all());
-    synced.with_context(|| format!("cannot sync {}", dir.display()))
 }

@@ -11,16 +11,16 @@ use prost::Message;
 use redb::{TableHandle, Value};
 use redbscan::{ReadAt, Table};
 
-use super::record::{Joiner, Key, PIECE_BYTES};
+use super::record::{Key, PIECE_BYTES, Reassembler};
 use super::redb::{HEAD, META, RECORDS, entry_bytes};
 use crate::pb::kvraft;
 use crate::state::State;
 
-/// Small in tests, so that records span parts.
+/// The B-tree leaves that a worker reads at a time. It is small in tests, so that records span parts.
 const PART_LEAVES: usize = if cfg!(test) { 5 } else { 512 };
-/// Finished parts that may wait, per worker.
+/// How many finished parts each worker may queue for the indexing thread.
 const PARTS_AHEAD: usize = 8;
-/// More would only wait for the indexing thread.
+/// Further workers would be idle, because indexing is the bottleneck.
 const MAX_WORKERS: usize = 6;
 
 /// The records whose first piece is in a range of leaves.
@@ -37,13 +37,13 @@ pub fn scan(read: &ReadAt<'_>) -> Result<(State, u64)> {
     let (meta, records) = tables.get(META.name()).zip(tables.get(RECORDS.name())).context("a table is missing")?;
     ensure!(tables.len() == 2, "there is an unknown table");
     let mut head = None;
-    meta.visit(0..meta.leaves(), &mut |key, value| {
+    meta.visit(0..meta.leaf_count(), &mut |key, value| {
         if key == HEAD.as_bytes() {
             head = Some(kvraft::Head::decode(value));
         }
     })?;
     let head = head.context("the header is missing")??;
-    let parts = records.leaves().div_ceil(PART_LEAVES);
+    let parts = records.leaf_count().div_ceil(PART_LEAVES);
     let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_WORKERS).min(parts);
     thread::scope(|scope| {
         let queues = Vec::from_iter((0..workers).map(|first| {
@@ -73,9 +73,9 @@ pub fn scan(read: &ReadAt<'_>) -> Result<(State, u64)> {
 }
 
 fn read_part(table: &Table<'_>, number: usize, compressor: &mut Compressor) -> Result<Part> {
-    let (mut part, mut joiner, mut outcome) = (Part::default(), Joiner::default(), Ok(()));
-    let own = number * PART_LEAVES..table.leaves().min((number + 1) * PART_LEAVES);
-    let following = (own.end..table.leaves()).map(|leaf| (leaf..leaf + 1, false));
+    let (mut part, mut reassembler, mut outcome) = (Part::default(), Reassembler::default(), Ok(()));
+    let own = number * PART_LEAVES..table.leaf_count().min((number + 1) * PART_LEAVES);
+    let following = (own.end..table.leaf_count()).map(|leaf| (leaf..leaf + 1, false));
     let mut in_record = false;
     for (leaves, is_own) in std::iter::once((own, true)).chain(following) {
         table.visit(leaves, &mut |key, piece| {
@@ -86,7 +86,7 @@ fn read_part(table: &Table<'_>, number: usize, compressor: &mut Compressor) -> R
             in_record = piece.len() >= PIECE_BYTES;
             part.entries += 1;
             part.entry_bytes += entry_bytes(piece);
-            match joiner.join_with(key, piece, |kv, value| compressor.record(kv, value)) {
+            match reassembler.join(key, piece, |kv, value| compressor.record(kv, value)) {
                 Ok(record) => part.records.extend(record),
                 Err(error) => outcome = Err(error),
             }

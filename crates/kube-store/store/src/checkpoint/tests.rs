@@ -9,10 +9,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redb::{BackendError, StorageBackend as _};
 
+use super::Checkpoint;
 use super::engine::Engine;
 use super::redb::MAX_SPACE_PERCENT;
 use super::scan::scan;
-use super::{Checkpoint, Redb};
 use crate::state::State;
 
 /// Disks write a sector atomically.
@@ -164,7 +164,7 @@ fn change(state: &mut State, round: u8) {
     state.applied.index += 2;
 }
 
-fn save(checkpoint: &mut Redb, state: &mut State) -> anyhow::Result<()> {
+fn save(checkpoint: &mut Checkpoint, state: &mut State) -> anyhow::Result<()> {
     let changes = state.kv.take_unsaved();
     checkpoint.save(&state.head(), changes)
 }
@@ -180,7 +180,7 @@ fn save_until_power_loss(before: &[u8], rounds: u8, steps: usize) -> (Disk, bool
     let disk = Disk::holding(before.to_vec());
     let mut state = saved_state(rounds);
     disk.with(|p| p.left = Some(steps));
-    let saved = Redb::on(disk.clone()).and_then(|mut checkpoint| {
+    let saved = Checkpoint::on(disk.clone()).and_then(|mut checkpoint| {
         change(&mut state, rounds);
         save(&mut checkpoint, &mut state)
     });
@@ -202,7 +202,7 @@ fn saved_state(rounds: u8) -> State {
 #[test]
 fn a_crash_between_any_two_steps_leaves_a_whole_checkpoint() {
     let created = Disk::default();
-    let _open = Redb::on(created.clone()).expect("opens");
+    let _open = Checkpoint::on(created.clone()).expect("opens");
     let mut before = created.with(|p| p.synced.clone());
     let (mut kept, mut renewed) = (0, 0);
     for rounds in 0..3 {
@@ -214,7 +214,7 @@ fn a_crash_between_any_two_steps_leaves_a_whole_checkpoint() {
                 // The probability that an unsynced sector reaches the disk.
                 let odds = [0.0, 1.0, 0.5, 0.5, 0.1, 0.9][usize::try_from(seed).expect("small")];
                 let left = disk.with(|p| p.after_power_loss(|| rng.random_bool(odds)));
-                let found = Redb::on(Disk::holding(left)).and_then(|mut c| c.load());
+                let found = Checkpoint::on(Disk::holding(left)).and_then(|mut c| c.load());
                 let found = found.unwrap_or_else(|e| panic!("round {rounds}, {steps} steps, seed {seed}: {e:#}"));
                 match found {
                     None => assert!(rounds == 0 && !saved, "{steps} steps, seed {seed}: nothing is left"),
@@ -244,7 +244,7 @@ fn a_checkpoint_follows_its_state_and_can_be_replaced() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut state = State::default();
     for round in 0..20 {
-        let mut checkpoint = Redb::open(dir.path()).expect("opens");
+        let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
         match checkpoint.load().expect("undamaged") {
             None => assert_eq!(round, 0),
             Some(loaded) => assert_same(&loaded, &state),
@@ -253,7 +253,7 @@ fn a_checkpoint_follows_its_state_and_can_be_replaced() {
         save(&mut checkpoint, &mut state).expect("saved");
     }
     let other = saved_state(2);
-    let mut checkpoint = Redb::open(dir.path()).expect("opens");
+    let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
     checkpoint.replace(&other.head(), &other.kv.snapshot()).expect("replaced");
     assert_same(&checkpoint.load().expect("undamaged").expect("there"), &other);
     let late = mvcc::Unsaved { written: other.kv.snapshot(), ..mvcc::Unsaved::default() };
@@ -264,7 +264,7 @@ fn a_checkpoint_follows_its_state_and_can_be_replaced() {
 #[test]
 fn a_save_that_fails_halfway_leaves_the_last_checkpoint() {
     let disk = Disk::default();
-    let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
     let mut state = saved_state(3);
     checkpoint.replace(&state.head(), &state.kv.snapshot()).expect("saved");
     let before = saved_state(3);
@@ -275,14 +275,14 @@ fn a_save_that_fails_halfway_leaves_the_last_checkpoint() {
     assert!(checkpoint.save(&state.head(), changes).is_err(), "revisions out of order cannot be appended");
     drop(checkpoint);
     let file = disk.with(|p| p.seen.clone());
-    let left = Redb::on(Disk::holding(file)).expect("opens").load().expect("undamaged");
+    let left = Checkpoint::on(Disk::holding(file)).expect("opens").load().expect("undamaged");
     assert_same(&left.expect("there"), &before);
 }
 
 #[test]
-fn space_is_given_back() {
+fn unused_space_is_released() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut checkpoint = Redb::open(dir.path()).expect("opens");
+    let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
     let mut state = State::default();
     let value = 100_000;
     for n in 0..500 {
@@ -290,7 +290,7 @@ fn space_is_given_back() {
     }
     save(&mut checkpoint, &mut state).expect("saved");
     let full = checkpoint.size_on_disk();
-    checkpoint.tidy(false).expect("nothing to do");
+    checkpoint.defragment_if_sparse(false).expect("nothing to do");
     assert_eq!(checkpoint.size_on_disk(), full);
     let keys = KeyRange::from_wire("010".into(), "9".into());
     state.kv.delete_range(&DeleteRange { keys, prev_kv: false });
@@ -299,7 +299,7 @@ fn space_is_given_back() {
     save(&mut checkpoint, &mut state).expect("saved");
     // Simulate an earlier attempt that a crash interrupted.
     std::fs::write(dir.path().join("state.redb.new"), "half").expect("writable");
-    checkpoint.tidy(false).expect("tidied");
+    checkpoint.defragment_if_sparse(false).expect("tidied");
     let held = u64::try_from(10 * value).expect("small");
     assert!(checkpoint.size_on_disk() < held * MAX_SPACE_PERCENT / 100, "{}", checkpoint.size_on_disk());
     // Later saves must go to the replacement file.
@@ -307,7 +307,7 @@ fn space_is_given_back() {
     save(&mut checkpoint, &mut state).expect("saved");
     drop(checkpoint);
     std::fs::write(dir.path().join("state.redb.new"), "half").expect("writable");
-    let loaded = Redb::open(dir.path()).expect("opens").load().expect("undamaged");
+    let loaded = Checkpoint::open(dir.path()).expect("opens").load().expect("undamaged");
     assert_same(&loaded.expect("there"), &state);
     assert!(!dir.path().join("state.redb.new").exists());
 }
@@ -315,20 +315,20 @@ fn space_is_given_back() {
 #[test]
 fn space_that_a_periodic_compaction_frees_is_kept_for_new_writes() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (mut checkpoint, mut state) = (Redb::open(dir.path()).expect("opens"), State::default());
+    let (mut checkpoint, mut state) = (Checkpoint::open(dir.path()).expect("opens"), State::default());
     for n in 0..700 {
         put(&mut state, &(n % 350).to_string(), vec![1; 100_000]);
     }
-    let tidied_mb = |checkpoint: &mut Redb, state: &mut State, is_requested| {
+    let tidied_mb = |checkpoint: &mut Checkpoint, state: &mut State, is_requested| {
         save(checkpoint, state).expect("saved");
-        checkpoint.tidy(is_requested).expect("tidied");
+        checkpoint.defragment_if_sparse(is_requested).expect("tidied");
         checkpoint.size_on_disk() / 1_000_000
     };
     assert!(tidied_mb(&mut checkpoint, &mut state, false) >= 70);
     state.kv.compact(state.kv.revision()).expect("goes forward");
     assert!(tidied_mb(&mut checkpoint, &mut state, false) >= 70, "rewritten after a compaction");
     drop(checkpoint);
-    let mut checkpoint = Redb::open(dir.path()).expect("opens");
+    let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
     checkpoint.load().expect("undamaged");
     assert!(tidied_mb(&mut checkpoint, &mut state, false) >= 70, "rewritten after a restart");
     assert!(tidied_mb(&mut checkpoint, &mut state, true) < 45, "not rewritten on request");
@@ -338,7 +338,7 @@ fn space_that_a_periodic_compaction_frees_is_kept_for_new_writes() {
 fn releasing_memory_writes_nothing_and_loses_nothing() {
     let (dir, mut state) = (tempfile::tempdir().expect("a temporary directory"), State::default());
     let file = || std::fs::read(dir.path().join("state.redb")).expect("readable");
-    let mut checkpoint = Redb::open(dir.path()).expect("opens");
+    let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
     assert!(!checkpoint.release_memory(), "nothing was saved yet");
     for round in 0..4 {
         change(&mut state, round);
@@ -357,14 +357,14 @@ fn releasing_memory_writes_nothing_and_loses_nothing() {
         assert_same(&super::load::load(engine.db().expect("open")).expect("intact").expect("saved").0, &state);
     }
     drop(checkpoint);
-    assert_same(&Redb::open(dir.path()).expect("opens").load().expect("intact").expect("saved"), &state);
+    assert_same(&Checkpoint::open(dir.path()).expect("opens").load().expect("intact").expect("saved"), &state);
 }
 
 #[test]
 fn releasing_memory_does_not_make_the_file_larger() {
     let [kept, released] = [false, true].map(|releases| {
         let (dir, mut state) = (tempfile::tempdir().expect("a temporary directory"), State::default());
-        let mut checkpoint = Redb::open(dir.path()).expect("opens");
+        let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
         for round in 0..6 {
             (0..500).for_each(|n| put(&mut state, &n.to_string(), vec![round; 2_000]));
             state.kv.compact(state.kv.revision()).expect("goes forward");
@@ -393,7 +393,7 @@ fn a_large_checkpoint_is_written_once() {
     const KEYS: usize = 4_000;
     const VALUE_BYTES: usize = 2 << 10;
     let disk = Disk::default();
-    let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
     let mut state = State::default();
     let mut saved = |state: &mut State| {
         let before = disk.with(|p| p.written_bytes);
@@ -418,7 +418,7 @@ fn a_large_checkpoint_is_written_once() {
 #[test]
 fn damage_is_refused() {
     let disk = Disk::default();
-    let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
     let mut state = saved_state(3);
     checkpoint.replace(&state.head(), &state.kv.snapshot()).expect("saved");
     let value = 40_000;
@@ -430,7 +430,7 @@ fn damage_is_refused() {
     for at in (0..SECTOR_BYTES).chain((SECTOR_BYTES..file.len()).step_by(97)) {
         let mut damaged = file.clone();
         damaged[at] ^= 0x10;
-        match Redb::on(Disk::holding(damaged)).and_then(|mut c| c.load()) {
+        match Checkpoint::on(Disk::holding(damaged)).and_then(|mut c| c.load()) {
             Ok(found) => assert_same(&found.unwrap_or_else(|| panic!("byte {at} hid the checkpoint")), &state),
             Err(_) => refused += 1,
         }
@@ -441,7 +441,7 @@ fn damage_is_refused() {
 /// Returns a state with a few MB of objects of many sizes, and its file as `kill -9` leaves it.
 fn killed(seed: u64) -> (State, Vec<u8>) {
     let (disk, mut state, mut rng) = (Disk::default(), State::default(), StdRng::seed_from_u64(seed));
-    let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
     // The leases make the header larger than a page.
     (1..2000).for_each(|id| state.kv.grant(id, 60).expect("a new lease"));
     for round in 0..3 {
@@ -472,13 +472,13 @@ fn a_scan_finds_what_redb_finds() {
 }
 
 #[test]
-fn a_restart_after_a_kill_leaves_no_pass_to_redb() {
+fn a_restart_after_a_kill_needs_no_redb_repair() {
     let (mut state, mut file) = killed(7);
     for round in 0..3 {
         let disk = Disk::holding(file);
         let (_, held) = scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact");
         let scanned = disk.with(|p| std::mem::take(&mut p.read_bytes));
-        let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+        let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
         assert_same(&checkpoint.load().expect("intact").expect("saved"), &state);
         let extra = disk.with(|p| p.read_bytes) - scanned;
         assert!(extra < position(held) / 4, "round {round}: redb read {extra} of {held} bytes");
@@ -499,5 +499,5 @@ fn the_checkpoint_of_a_killed_earlier_release_opens() {
     engine.db().expect("open").begin_write().expect("writable").commit().expect("committed");
     let left = Disk::holding(disk.with(|p| p.seen.clone()));
     assert!(scan(&|offset, out| left.read(offset, out).map_err(io::Error::other)).is_err());
-    assert_same(&Redb::on(left).expect("opens").load().expect("intact").expect("saved"), &state);
+    assert_same(&Checkpoint::on(left).expect("opens").load().expect("intact").expect("saved"), &state);
 }

@@ -4,13 +4,12 @@ use anyhow::{Context, Result, ensure};
 
 use super::{parse_url, split};
 
-/// A name is repeated for each of its URLs. Without the flag, this member is the only one.
+/// In the flag, a member with several URLs appears once per URL. Without the flag, this member is the only one.
 pub fn initial(name: &str, text: &str, own_urls: &[String]) -> Result<Vec<(String, Vec<String>)>> {
-    let mut members: Vec<(String, Vec<String>)> = Vec::new();
     if text.is_empty() {
-        members.push((name.to_owned(), own_urls.to_vec()));
-        return Ok(members);
+        return Ok(vec![(name.to_owned(), own_urls.to_vec())]);
     }
+    let mut members: Vec<(String, Vec<String>)> = Vec::new();
     for part in split(text) {
         let (name, url) =
             part.split_once('=').with_context(|| format!("--initial-cluster: {part} must have the form name=url"))?;

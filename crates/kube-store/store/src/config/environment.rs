@@ -11,7 +11,7 @@ use super::{Flags, unsupported};
 
 pub(super) const PREFIX: &str = "ETCD_";
 /// Flags that are not read from the environment.
-const OTHERS: [&str; 2] = ["help", "version"];
+const COMMAND_LINE_ONLY: [&str; 2] = ["help", "version"];
 
 /// Returns the command line with the flags from the environment added, and the names of the variables that were used.
 pub fn with_environment(
@@ -22,15 +22,15 @@ pub fn with_environment(
     let mut used = Vec::new();
     let command = Flags::command();
     let known = || command.get_arguments().flat_map(names);
-    line.retain(|word| !command.get_arguments().any(|argument| unsets(word, argument)));
+    line.retain(|word| !command.get_arguments().any(|argument| clears_flag(word, argument)));
     for word in &mut line {
-        if known().any(|flag| gives(word, "-", flag)) {
+        if known().any(|flag| sets_flag(word, "-", flag)) {
             *word = [OsStr::new("-"), word].into_iter().collect();
         }
     }
-    for flag in known().filter(|flag| !OTHERS.contains(flag)) {
+    for flag in known().filter(|flag| !COMMAND_LINE_ONLY.contains(flag)) {
         let name = unsupported::variable_of(flag);
-        let given = line.iter().any(|word| gives(word, "--", flag));
+        let given = line.iter().any(|word| sets_flag(word, "--", flag));
         let Some(value) = variable(&name).filter(|value| !given && !value.is_empty()) else { continue };
         let mut word = OsString::from(format!("--{flag}="));
         word.push(value);
@@ -57,13 +57,13 @@ pub(super) fn names(argument: &Arg) -> Vec<&str> {
 }
 
 /// Returns whether `word` is `--flag=` for a flag without a default, which means that the flag is unset.
-fn unsets(word: &OsStr, argument: &Arg) -> bool {
+fn clears_flag(word: &OsStr, argument: &Arg) -> bool {
     let flag = word.to_str().and_then(|word| word.strip_suffix('=')).map(|flag| flag.trim_start_matches('-'));
     let has_value = argument.get_action().takes_values() && argument.get_default_values().is_empty();
     has_value && flag.is_some_and(|flag| names(argument).contains(&flag))
 }
 
-fn gives(word: &OsStr, dashes: &str, flag: &str) -> bool {
+fn sets_flag(word: &OsStr, dashes: &str, flag: &str) -> bool {
     let rest = word.to_str().and_then(|word| word.strip_prefix(dashes)?.strip_prefix(flag));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('='))
 }

@@ -14,7 +14,7 @@ use super::{Flags, Settings, unsupported};
 
 const CLIENTS: &str = "client-transport-security";
 const PEERS: &str = "peer-transport-security";
-/// Keys with a non-empty default that also applies when the value is an empty string.
+/// Keys for which an empty string selects the default value.
 const DEFAULT_IF_EMPTY: &[&str] = &["auth-token", "initial-cluster-state", "metrics"];
 
 pub fn read(path: &Path) -> Result<Settings> {
@@ -47,13 +47,13 @@ fn without_unset_keys(text: &str) -> String {
     // The caller parses the text again and reports the syntax error.
     let Ok(mut keys) = daemon::config::yaml::<BTreeMap<String, Value>>(text) else { return text.to_owned() };
     let command = Flags::command();
-    let asks = |key: &String, value: &mut Value| !is_ignorable(command.get_arguments(), key, value);
+    let is_set = |key: &String, value: &mut Value| !is_ignorable(command.get_arguments(), key, value);
     if text.trim_start().starts_with('{') {
-        keys.retain(asks);
+        keys.retain(is_set);
         return serde_json::to_string(&keys).unwrap_or_else(|_| text.to_owned());
     }
     let (kept, blank): (BTreeMap<String, Value>, BTreeMap<String, Value>) =
-        keys.into_iter().partition(|(key, value)| asks(key, &mut value.clone()));
+        keys.into_iter().partition(|(key, value)| is_set(key, &mut value.clone()));
     let key_of = |line: &str| line.split_once(':').map(|(key, _)| key.trim_end().trim_matches(['"', '\'']).to_owned());
     let lines = daemon::config::lines(text).chain([""]).map(|line| match key_of(line) {
         Some(key) if blank.contains_key(&key) => "",
@@ -127,7 +127,7 @@ mod tests {
 
     /// Based on etcd's sample configuration, without the settings that kube-store does not support.
     #[test]
-    fn keys_without_a_value_and_keys_that_ask_for_nothing() {
+    fn empty_and_ignorable_keys_are_accepted() {
         let keys = "name: one\ndata-dir: d\nwal-dir:\ncors:\ndiscovery:\ndiscovery-fallback: 'proxy'\n\
             initial-cluster:\nproxy: 'off'\nproxy-failure-wait: 5000\nproxy-read-timeout: 0\nenable-v2: false\n\
             client-transport-security:\n  cert-file:\n  client-cert-auth:\n  auto-tls: false\n\
@@ -136,7 +136,7 @@ mod tests {
             experimental-watch-progress-notify-interval:\n";
         let config = said(keys).expect("it asks for nothing that there is not");
         assert_eq!((config.name.as_str(), config.log_output), ("one", Output::Stderr));
-        for (wrong, why) in [
+        for (invalid, why) in [
             ("nmae:\n", "nmae"),
             ("proxy: on\n", "proxy"),
             ("client-transport-security:\n  auto-tls: true\n", "auto-tls"),
@@ -146,8 +146,8 @@ mod tests {
             ),
             ("cors:\nsnapshot-count: many\n", "line 2"),
         ] {
-            let error = said(wrong).expect_err(wrong);
-            assert!(error.contains(why), "{wrong}: {error}");
+            let error = said(invalid).expect_err(invalid);
+            assert!(error.contains(why), "{invalid}: {error}");
         }
     }
 
@@ -181,8 +181,8 @@ mod tests {
             grpc-keepalive-timeout: 20000000000\n";
         let config = said(keys).expect("durations");
         let seconds = std::time::Duration::from_secs;
-        assert_eq!((config.progress_interval, config.tuning.keepalive_timeout), (seconds(5), seconds(20)));
-        assert_eq!(config.tuning.keepalive_interval, Some(seconds(30)));
+        assert_eq!((config.progress_interval, config.connection_options.keepalive_timeout), (seconds(5), seconds(20)));
+        assert_eq!(config.connection_options.keepalive_interval, Some(seconds(30)));
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn durations_as_go_writes_them() {
 }
 
 #[test]
-fn the_file_speaks_etcds_keys() {
+fn the_file_accepts_etcds_keys() {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     let text = "name: one\ndata-dir: /d\nlog-level: warn\nlisten-client-urls: https://127.0.0.1:1\n\
         advertise-client-urls: https://127.0.0.1:1\n\

@@ -43,7 +43,7 @@ pub struct Tls {
     pub key: PathBuf,
     /// If set, client certificates are required and verified, as in etcd.
     pub ca: Option<PathBuf>,
-    /// The common name of a client certificate is the name of a user.
+    /// Whether the common name of a client certificate is used as the user name.
     pub client_cert_auth: bool,
     /// The certificate revocation list.
     pub crl: Option<PathBuf>,
@@ -52,7 +52,7 @@ pub struct Tls {
 type File<'a> = &'a Option<PathBuf>;
 
 /// Validates the TLS flags of one port. `prefix` is `peer-` for the peer port, and empty for the client port.
-fn checked(prefix: &str, files: [File; 3], (crl_flag, crl): (&str, File), auth: bool) -> Result<Option<Tls>> {
+fn validate_port(prefix: &str, files: [File; 3], (crl_flag, crl): (&str, File), auth: bool) -> Result<Option<Tls>> {
     let ([cert, key, ca], client_cert_auth) = (files, auth);
     ensure!(ca.is_some() || crl.is_none(), "--{crl_flag} needs --{prefix}trusted-ca-file");
     let (cert, key) = match (cert, key) {
@@ -69,15 +69,16 @@ fn checked(prefix: &str, files: [File; 3], (crl_flag, crl): (&str, File), auth: 
     Ok(Some(Tls { cert, key, client_cert_auth, ca: ca.clone(), crl: crl.clone() }))
 }
 
-pub fn of_clients(settings: &Settings) -> Result<Option<Tls>> {
+pub fn for_client_port(settings: &Settings) -> Result<Option<Tls>> {
     let files = [&settings.cert_file, &settings.key_file, &settings.trusted_ca_file];
-    checked("", files, ("client-crl-file", &settings.client_crl_file), settings.client_cert_auth)
+    validate_port("", files, ("client-crl-file", &settings.client_crl_file), settings.client_cert_auth)
 }
 
 /// Returns the peer TLS settings. If no peer URL uses https, a certificate without a CA is accepted and ignored.
-pub fn of_peers(settings: &Settings) -> Result<Option<Tls>> {
+pub fn for_peer_port(settings: &Settings) -> Result<Option<Tls>> {
     let files = [&settings.peer_cert_file, &settings.peer_key_file, &settings.peer_trusted_ca_file];
-    let tls = checked("peer-", files, ("peer-crl-file", &settings.peer_crl_file), settings.peer_client_cert_auth)?;
+    let tls =
+        validate_port("peer-", files, ("peer-crl-file", &settings.peer_crl_file), settings.peer_client_cert_auth)?;
     let urls = [&settings.listen_peer_urls, &settings.initial_advertise_peer_urls, &settings.initial_cluster];
     let trusts = tls.as_ref().is_none_or(|tls| tls.ca.is_some());
     let needs = urls.iter().any(|urls| urls.contains("https://"));
@@ -92,7 +93,7 @@ pub fn policy(settings: &Settings) -> Result<Policy> {
     let (min, max, suites) = (&settings.tls_min_version, &settings.tls_max_version, &settings.cipher_suites);
     Policy::new(min, max, split(suites)).with_context(|| match Policy::new(min, max, []) {
         Ok(_) => format!("--cipher-suites={suites}"),
-        Err(tls_policy::Error::Version(wrong)) if wrong == *max => format!("--tls-max-version={max}"),
+        Err(tls_policy::Error::Version(invalid)) if invalid == *max => format!("--tls-max-version={max}"),
         Err(_) => format!("--tls-min-version={min}"),
     })
 }

@@ -1,4 +1,4 @@
-//! etcd's flags that kube-store does not implement. They are accepted only with values that request no behavior.
+//! etcd's flags that kube-store does not implement. They are accepted only with values that have no effect.
 
 use std::ffi::OsString;
 
@@ -10,20 +10,20 @@ use super::environment::PREFIX;
 use super::{Settings, split};
 
 const LOGGERS: [&str; 2] = ["zap", "capnslog"];
-const NOTHING: &[&str] = &[""];
+const EMPTY_ONLY: &[&str] = &[""];
 const ANY: &[&str] = &[];
 /// Each unsupported flag, with the values that are accepted and ignored. An empty list accepts any value.
 const UNSUPPORTED: [(&str, &[&str]); 44] = [
     ("auto-tls", NO),
     ("backend-batch-interval", ANY),
     ("backend-batch-limit", ANY),
-    ("client-cert-allowed-hostname", NOTHING),
+    ("client-cert-allowed-hostname", EMPTY_ONLY),
     ("cors", &["", "*"]),
-    ("discovery", NOTHING),
+    ("discovery", EMPTY_ONLY),
     ("discovery-fallback", ANY),
-    ("discovery-proxy", NOTHING),
-    ("discovery-srv", NOTHING),
-    ("discovery-srv-name", NOTHING),
+    ("discovery-proxy", EMPTY_ONLY),
+    ("discovery-srv", EMPTY_ONLY),
+    ("discovery-srv-name", EMPTY_ONLY),
     ("enable-grpc-gateway", NO),
     ("enable-log-rotation", NO),
     ("experimental-backend-bbolt-freelist-type", ANY),
@@ -33,7 +33,7 @@ const UNSUPPORTED: [(&str, &[&str]); 44] = [
     ("experimental-downgrade-check-time", ANY),
     ("experimental-enable-distributed-tracing", NO),
     ("experimental-enable-lease-checkpoint", NO),
-    ("experimental-enable-v2v3", NOTHING),
+    ("experimental-enable-v2v3", EMPTY_ONLY),
     ("experimental-memory-mlock", NO),
     ("experimental-txn-mode-write-with-shared-buffer", ANY),
     ("experimental-warning-apply-duration", ANY),
@@ -41,11 +41,11 @@ const UNSUPPORTED: [(&str, &[&str]); 44] = [
     ("grpc-keepalive-min-time", &["5s", "5000000000"]),
     ("host-whitelist", &["", "*"]),
     ("initial-election-tick-advance", YES),
-    ("log-package-levels", NOTHING),
+    ("log-package-levels", EMPTY_ONLY),
     ("log-rotation-config-json", ANY),
     ("metrics", &["basic"]),
     ("peer-auto-tls", NO),
-    ("peer-cert-allowed-hostname", NOTHING),
+    ("peer-cert-allowed-hostname", EMPTY_ONLY),
     ("proxy", &["off", "false"]),
     ("proxy-dial-timeout", ANY),
     ("proxy-failure-wait", ANY),
@@ -74,7 +74,7 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
     let mut words = line.into_iter().peekable();
     while let Some(word) = words.next() {
         let flag = word.to_str().and_then(|word| word.strip_prefix("--").or_else(|| word.strip_prefix('-')));
-        let nothing = match flag.map(|flag| flag.split_once('=').ok_or(flag)) {
+        let is_ignored = match flag.map(|flag| flag.split_once('=').ok_or(flag)) {
             Some(Ok((name, value))) => is_ignorable(name, value),
             Some(Err(name)) => {
                 let given = words.next_if(|value| value.to_str().is_some_and(|value| is_ignorable(name, value)));
@@ -83,7 +83,7 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
             }
             None => false,
         };
-        if !nothing {
+        if !is_ignored {
             kept.push(word);
         }
     }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_goes_where_it_is_wanted() {
+    fn log_outputs_select_the_destination() {
         for (flag, output) in [
             ("--log-outputs=stdout", Output::Stdout),
             ("--log-outputs=stdout,default", Output::Both),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn none_of_them_is_known_here() {
+    fn no_unsupported_flag_is_also_implemented() {
         let command = Flags::command();
         for (flag, _) in UNSUPPORTED {
             assert!(command.get_arguments().all(|known| !names(known).contains(&flag)), "{flag}");

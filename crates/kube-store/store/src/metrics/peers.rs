@@ -3,30 +3,20 @@
 use std::fmt::Debug;
 
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::{Family, MetricConstructor};
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// Label names and their values.
 type Labels<const LABELS: usize> = [(&'static str, String); LABELS];
 
-/// etcd's buckets for round trips, from 0.1 ms to 3.3 s.
-#[derive(Debug, Clone)]
-struct RoundTripBuckets;
-
-impl MetricConstructor<Histogram> for RoundTripBuckets {
-    fn new_metric(&self) -> Histogram {
-        Histogram::new(exponential_buckets(0.0001, 2.0, 16))
-    }
-}
-
+/// Histograms with etcd's buckets for round trips, from 0.1 ms to 3.3 s.
 #[derive(Debug)]
-struct RoundTrips(Family<Labels<1>, Histogram, RoundTripBuckets>);
+struct RoundTrips(Family<Labels<1>, Histogram>);
 
 impl Default for RoundTrips {
     fn default() -> Self {
-        Self(Family::new_with_constructor(RoundTripBuckets))
+        Self(Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.0001, 2.0, 16))))
     }
 }
 
@@ -40,9 +30,8 @@ pub struct PeerTraffic {
     round_trips: RoundTrips,
 }
 
-/// The metrics of the link to one peer.
 #[derive(Debug, Clone)]
-pub struct ToPeer {
+pub struct PeerLinkMetrics {
     pub sent_bytes: Counter,
     pub failures: Counter,
     pub active: Gauge,
@@ -80,10 +69,10 @@ impl PeerTraffic {
         );
     }
 
-    pub fn to(&self, me: u64, peer: u64) -> ToPeer {
+    pub fn to(&self, me: u64, peer: u64) -> PeerLinkMetrics {
         let to = [("To", id(peer))];
         let both = [("Local", id(me)), ("Remote", id(peer))];
-        ToPeer {
+        PeerLinkMetrics {
             sent_bytes: self.sent.get_or_create(&to).clone(),
             failures: self.failures.get_or_create(&to).clone(),
             active: self.active.get_or_create(&both).clone(),

@@ -24,11 +24,11 @@ impl PeerClient {
     }
 
     pub async fn messages(&mut self, batches: impl Stream<Item = MessageBatch> + Send + 'static) -> Result<(), Status> {
-        self.client.messages(self.identity.introduce(batches, self.to)).await.map(drop)
+        self.client.messages(self.identity.request(batches, self.to)).await.map(drop)
     }
 
     pub async fn snapshot(&mut self, pieces: impl Stream<Item = SnapshotPiece> + Send + 'static) -> Result<(), Status> {
-        self.client.snapshot(self.identity.introduce(pieces, self.to)).await.map(drop)
+        self.client.snapshot(self.identity.request(pieces, self.to)).await.map(drop)
     }
 
     pub async fn members(&mut self) -> Result<MembersResponse, Status> {
@@ -37,18 +37,18 @@ impl PeerClient {
 
     /// Renews a lease on the leader, and returns its TTL.
     pub async fn renew(&mut self, id: i64) -> Result<RenewResponse, Status> {
-        self.client.renew(self.identity.introduce(RenewRequest { id }, self.to)).await.map(Response::into_inner)
+        self.client.renew(self.identity.request(RenewRequest { id }, self.to)).await.map(Response::into_inner)
     }
 
     pub async fn remaining(&mut self, id: i64) -> Result<RenewResponse, Status> {
-        self.client.remaining(self.identity.introduce(RenewRequest { id }, self.to)).await.map(Response::into_inner)
+        self.client.remaining(self.identity.request(RenewRequest { id }, self.to)).await.map(Response::into_inner)
     }
 
     pub async fn hash(&mut self, revision: i64) -> Result<HashKvResponse, Status> {
-        self.client.hash(self.identity.introduce(HashKvRequest { revision }, self.to)).await.map(Response::into_inner)
+        self.client.hash(self.identity.request(HashKvRequest { revision }, self.to)).await.map(Response::into_inner)
     }
 
     pub async fn promote(&mut self, id: u64) -> Result<MembersResponse, Status> {
-        self.client.promote(self.identity.introduce(PromoteRequest { id }, self.to)).await.map(Response::into_inner)
+        self.client.promote(self.identity.request(PromoteRequest { id }, self.to)).await.map(Response::into_inner)
     }
 }

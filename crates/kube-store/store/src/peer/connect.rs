@@ -3,10 +3,8 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -55,35 +53,11 @@ impl Connector {
             .initial_connection_window_size(WINDOW_BYTES)
             .buffer_size(MAX_BATCH_BYTES);
         let uris: Vec<Uri> = urls.iter().filter_map(|url| url.parse().ok()).collect();
-        endpoint.connect_with_connector_lazy(Dialer { with: self.clone(), uris: uris.into(), next: 0 })
-    }
-}
-
-/// The connector of a channel.
-#[derive(Clone)]
-struct Dialer {
-    with: Connector,
-    uris: Arc<[Uri]>,
-    next: usize,
-}
-
-impl tower::Service<Uri> for Dialer {
-    type Response = Stream;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Stream>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let uri = self.uris.get(self.next % self.uris.len().max(1)).cloned();
-        self.next = self.next.wrapping_add(1);
-        let with = self.with.clone();
-        Box::pin(async move {
-            let uri = uri.ok_or_else(|| io::Error::other("the peer has no URL"))?;
-            dial(&uri, with).await
-        })
+        let (connector, mut uris) = (self.clone(), uris.into_iter().cycle());
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
+            let (connector, uri) = (connector.clone(), uris.next());
+            async move { dial(&uri.ok_or_else(|| io::Error::other("the peer has no URL"))?, connector).await }
+        }))
     }
 }
 

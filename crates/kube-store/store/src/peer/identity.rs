@@ -23,8 +23,8 @@ const WARN_INTERVAL_MS: u64 = 10_000;
 /// etcd's error messages, which operators search for.
 const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 pub const REMOVED: &str = "the member has been permanently removed from the cluster";
-const REPLACED: &str = "the member's data directory is not the one that it had, so it has forgotten what it acknowledged: \
-                        remove the member, and add it again";
+const DATA_DIR_REPLACED: &str = "the member's data directory is not the one that it had, so it has forgotten what it \
+                                 acknowledged: remove the member, and add it again";
 
 /// This member's identity in peer requests.
 #[derive(Debug, Clone, Default)]
@@ -35,8 +35,8 @@ pub struct Identity {
 }
 
 /// Returns whether the error means that the sender is permanently rejected.
-pub fn is_final(refusal: &Status) -> bool {
-    refusal.code() == Code::PermissionDenied && [REMOVED, REPLACED].contains(&refusal.message())
+pub fn is_permanent_rejection(refusal: &Status) -> bool {
+    refusal.code() == Code::PermissionDenied && [REMOVED, DATA_DIR_REPLACED].contains(&refusal.message())
 }
 
 pub fn clock_ms() -> u64 {
@@ -45,7 +45,7 @@ pub fn clock_ms() -> u64 {
 }
 
 impl Identity {
-    pub fn introduce<T>(&self, message: T, to: u64) -> Request<T> {
+    pub fn request<T>(&self, message: T, to: u64) -> Request<T> {
         let mut request = Request::new(message);
         let text = |value: String| value.parse().expect("digits are valid metadata");
         let metadata = request.metadata_mut();
@@ -90,15 +90,15 @@ impl Identity {
 
     /// Requests without incarnation numbers, which older versions send, are accepted.
     fn check_incarnations(&self, from: u64, metadata: &MetadataMap) -> Result<(), Status> {
-        let (own, meant) = (self.incarnations.own(), number(metadata, INCARNATION_TO));
-        if meant.is_some() && meant != own {
+        let (own, expected) = (self.incarnations.own(), number(metadata, INCARNATION_TO));
+        if expected.is_some() && expected != own {
             // The receiver lost its data, not the sender. The code differs so that the sender does not stop.
-            return Err(Status::failed_precondition(REPLACED));
+            return Err(Status::failed_precondition(DATA_DIR_REPLACED));
         }
         let Some(theirs) = number(metadata, INCARNATION_FROM) else { return Ok(()) };
-        match self.incarnations.is_same(from, theirs) {
+        match self.incarnations.matches_or_record(from, theirs) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Status::permission_denied(REPLACED)),
+            Ok(false) => Err(Status::permission_denied(DATA_DIR_REPLACED)),
             Err(error) => Err(Status::internal(format!("{error:#}"))),
         }
     }
@@ -123,10 +123,10 @@ fn number(metadata: &MetadataMap, key: &str) -> Option<u64> {
 
 /// Rate-limits the warning about clock skew.
 fn may_warn() -> bool {
-    static SAID_MS: AtomicU64 = AtomicU64::new(0);
-    let (now, said) = (clock_ms(), SAID_MS.load(Ordering::Relaxed));
-    let due = now.abs_diff(said) >= WARN_INTERVAL_MS;
-    due && SAID_MS.compare_exchange(said, now, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    static LAST_WARNING_MS: AtomicU64 = AtomicU64::new(0);
+    let (now, last_warning) = (clock_ms(), LAST_WARNING_MS.load(Ordering::Relaxed));
+    let due = now.abs_diff(last_warning) >= WARN_INTERVAL_MS;
+    due && LAST_WARNING_MS.compare_exchange(last_warning, now, Ordering::Relaxed, Ordering::Relaxed).is_ok()
 }
 
 #[cfg(test)]
@@ -139,7 +139,7 @@ mod tests {
         let member = |cluster_id, from| Identity { cluster_id, from, ..Identity::default() };
         let me = member(0xabc, 1);
         let check = |caller: Identity, to: u64, expected: Result<u64, Code>| {
-            let request = caller.introduce((), to);
+            let request = caller.request((), to);
             assert_eq!(me.check(request.metadata(), |id| id == 9).map_err(|s| s.code()), expected);
         };
         check(member(0xabc, 2), 1, Ok(2));
@@ -157,9 +157,12 @@ mod tests {
             Identity { cluster_id: 0xabc, from, incarnations }
         };
         let (one, two, two_anew) = (member(1, 0), member(2, 1), member(2, 2));
-        let check = |caller: &Identity, called: &Identity, expected: Result<u64, Code>, is_final: bool| {
-            let answer = called.check(caller.introduce((), called.from).metadata(), |_| false);
-            assert_eq!(answer.as_ref().is_err_and(super::is_final), is_final, "{answer:?}");
+        let check = |caller: &Identity,
+                     called: &Identity,
+                     expected: Result<u64, Code>,
+                     is_permanent_rejection: bool| {
+            let answer = called.check(caller.request((), called.from).metadata(), |_| false);
+            assert_eq!(answer.as_ref().is_err_and(super::is_permanent_rejection), is_permanent_rejection, "{answer:?}");
             assert_eq!(answer.map_err(|s| s.code()), expected);
         };
         check(&two, &one, Ok(2), false);

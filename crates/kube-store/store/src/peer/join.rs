@@ -17,7 +17,7 @@ use crate::pb::etcdserverpb::Member;
 use crate::pb::kvraft::MembersResponse;
 
 /// What a joining member knows from its flags.
-pub struct Joiner<'a> {
+pub struct JoiningMember<'a> {
     pub name: &'a str,
     pub own_urls: &'a [String],
     /// The names and peer URLs of all members.
@@ -25,13 +25,13 @@ pub struct Joiner<'a> {
 }
 
 /// Asks the peers in turn for the member list. The first response is used, and must match the flags.
-pub async fn join(connector: &Connector, joiner: &Joiner<'_>) -> Result<MembersResponse> {
+pub async fn join(connector: &Connector, joining: &JoiningMember<'_>) -> Result<MembersResponse> {
     let mut failures = Vec::new();
-    for (name, urls) in joiner.initial_cluster.iter().filter(|(name, _)| name != joiner.name) {
+    for (name, urls) in joining.initial_cluster.iter().filter(|(name, _)| name != joining.name) {
         match PeerClient::new(connector.channel(urls), Identity::default(), 0).members().await {
             Ok(found) => {
                 check_clock(clock_ms(), &found)?;
-                check(joiner, &found)?;
+                check(joining, &found)?;
                 return Ok(found);
             }
             Err(status) => failures.push(format!("{name} ({}): {}", urls.join(","), status.message())),
@@ -40,26 +40,26 @@ pub async fn join(connector: &Connector, joiner: &Joiner<'_>) -> Result<MembersR
     bail!("cannot fetch the cluster's members from any peer: {}", failures.join("; "))
 }
 
-/// Synchronized clocks differ by far less than this.
+/// The largest clock difference with which a new member starts. Synchronized clocks differ by far less.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(10);
 /// The timeout for each peer's response in the checks before and after a bootstrap.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Before a bootstrap, fails if a reachable peer reports that this member has already started. Peers that are down now
 /// detect the lost data later, by the incarnation number.
-pub async fn assert_new(connector: &Connector, joiner: &Joiner<'_>) -> Result<()> {
-    let others = joiner.initial_cluster.iter().filter(|(name, _)| name != joiner.name);
+pub async fn check_new_member(connector: &Connector, joining: &JoiningMember<'_>) -> Result<()> {
+    let others = joining.initial_cluster.iter().filter(|(name, _)| name != joining.name);
     let asked = others.map(|(_, urls)| async {
         let mut peer = PeerClient::new(connector.channel(urls), Identity::default(), 0);
         let found = timeout(PROBE_TIMEOUT, peer.members()).await.ok()?.ok()?;
-        Some(check_clock(clock_ms(), &found).and_then(|()| assert_not_started(joiner, &found)))
+        Some(check_clock(clock_ms(), &found).and_then(|()| check_not_started(joining, &found)))
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Compares clocks once there is a quorum, because members that bootstrap at the same time cannot reach each other
 /// earlier.
-pub async fn assert_clocks(peers: &Peers, members: &[Member]) -> Result<()> {
+pub async fn check_peer_clocks(peers: &Peers, members: &[Member]) -> Result<()> {
     let others = members.iter().filter_map(|member| peers.client(member.id));
     let asked = others.map(|mut peer| async move {
         let found = timeout(PROBE_TIMEOUT, peer.members()).await.ok()?.ok()?;
@@ -81,29 +81,29 @@ fn check_clock(now_ms: u64, found: &MembersResponse) -> Result<()> {
 }
 
 /// Fails if this member has started before, which is so if it has published its name.
-fn assert_not_started(joiner: &Joiner<'_>, found: &MembersResponse) -> Result<()> {
-    let own = found.members.iter().find(|m| m.peer_ur_ls.iter().any(|url| joiner.own_urls.contains(url)));
+fn check_not_started(joining: &JoiningMember<'_>, found: &MembersResponse) -> Result<()> {
+    let own = found.members.iter().find(|m| m.peer_ur_ls.iter().any(|url| joining.own_urls.contains(url)));
     let Some(own) = own.filter(|m| !m.name.is_empty()) else { return Ok(()) };
     let (id, data) = (own.id, "its data directory is empty");
     bail!("member {id:x} has already been bootstrapped, but {data}: remove the member and add it again")
 }
 
 /// As in etcd, `--initial-cluster` must list exactly the cluster's members.
-fn check(joiner: &Joiner, found: &MembersResponse) -> Result<()> {
-    let own = |urls: &[String]| urls.iter().any(|url| joiner.own_urls.contains(url));
+fn check(joining: &JoiningMember, found: &MembersResponse) -> Result<()> {
+    let own = |urls: &[String]| urls.iter().any(|url| joining.own_urls.contains(url));
     ensure!(
         found.members.iter().any(|m| own(&m.peer_ur_ls)),
         "this member's peer URLs ({}) are not in the cluster's member list: add it first with `etcdctl member add`",
-        joiner.own_urls.join(",")
+        joining.own_urls.join(",")
     );
-    assert_not_started(joiner, found)?;
+    check_not_started(joining, found)?;
     ensure!(
-        found.members.len() == joiner.initial_cluster.len(),
+        found.members.len() == joining.initial_cluster.len(),
         "error validating peerURLs: the cluster has {} members, but --initial-cluster lists {}",
         found.members.len(),
-        joiner.initial_cluster.len()
+        joining.initial_cluster.len()
     );
-    for (name, urls) in joiner.initial_cluster {
+    for (name, urls) in joining.initial_cluster {
         ensure!(
             found.members.iter().any(|m| m.peer_ur_ls.iter().any(|url| urls.contains(url))),
             "error validating peerURLs: no member has {name}'s URLs ({})",
@@ -118,12 +118,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_has_begun_does_not_begin_again() {
+    fn a_started_member_cannot_bootstrap_again() {
         let check = |name: &str, url: &str, may: bool| {
             let member = Member { id: 7, name: name.to_owned(), peer_ur_ls: vec![url.to_owned()], ..Member::default() };
             let found = MembersResponse { cluster_id: 1, members: vec![member], clock_ms: 0 };
-            let joiner = Joiner { name: "m0", own_urls: &["http://a:2380".to_owned()], initial_cluster: &[] };
-            assert_eq!(assert_not_started(&joiner, &found).is_ok(), may, "{name:?} at {url}");
+            let joining = JoiningMember { name: "m0", own_urls: &["http://a:2380".to_owned()], initial_cluster: &[] };
+            assert_eq!(check_not_started(&joining, &found).is_ok(), may, "{name:?} at {url}");
         };
         check("m0", "http://a:2380", false);
         check("", "http://a:2380", true);

@@ -18,9 +18,9 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::client::PeerClient;
-use super::identity::is_final;
+use super::identity::is_permanent_rejection;
 use super::wire;
-use crate::metrics::ToPeer;
+use crate::metrics::PeerLinkMetrics;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::MessageBatch;
 use crate::raft_node::Input;
@@ -30,7 +30,7 @@ const MAX_QUEUED: usize = 4_096;
 /// The most batches that the gRPC stream has accepted but not sent yet.
 const MAX_UNSENT: usize = 4;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The interval of probes, as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection failure is logged once per this many attempts.
@@ -42,7 +42,7 @@ pub struct Link {
     queue: mpsc::Sender<Vec<Message>>,
     connected: Arc<AtomicBool>,
     task: JoinHandle<()>,
-    gauges: ToPeer,
+    metrics: PeerLinkMetrics,
 }
 
 impl Link {
@@ -52,21 +52,21 @@ impl Link {
         channel: Channel,
         client: PeerClient,
         inputs: UnboundedSender<Input>,
-        (removed, gauges): (CancellationToken, ToPeer),
+        (removed, metrics): (CancellationToken, PeerLinkMetrics),
     ) -> Link {
         let (queue, queued) = mpsc::channel(MAX_QUEUED);
         let connected = Arc::new(AtomicBool::new(false));
         let runner =
-            Runner { client, inputs, removed, connected: connected.clone(), failures: 0, gauges: gauges.clone() };
+            LinkTask { client, inputs, removed, connected: connected.clone(), failures: 0, metrics: metrics.clone() };
         let task = tokio::spawn(runner.run(queued));
-        Link { urls: member.peer_ur_ls.clone(), channel, queue, connected, task, gauges }
+        Link { urls: member.peer_ur_ls.clone(), channel, queue, connected, task, metrics }
     }
 
     /// Returns false, and drops the messages, if the queue is full.
     pub fn send(&self, messages: Vec<Message>) -> bool {
         let taken = self.queue.try_send(messages).is_ok();
         if !taken {
-            self.gauges.failures.inc();
+            self.metrics.failures.inc();
         }
         taken
     }
@@ -79,28 +79,28 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.task.abort();
-        down(&self.connected, &self.gauges);
+        set_disconnected(&self.connected, &self.metrics);
     }
 }
 
-struct Runner {
+struct LinkTask {
     client: PeerClient,
     inputs: UnboundedSender<Input>,
     removed: CancellationToken,
     connected: Arc<AtomicBool>,
     failures: u32,
-    gauges: ToPeer,
+    metrics: PeerLinkMetrics,
 }
 
-impl Runner {
+impl LinkTask {
     async fn run(mut self, mut queued: mpsc::Receiver<Vec<Message>>) {
         loop {
             let ended = self.stream(&mut queued).await;
-            down(&self.connected, &self.gauges);
+            set_disconnected(&self.connected, &self.metrics);
             let _ = self.inputs.send(Input::Unreachable(self.client.to));
             match ended {
                 Ok(()) => return,
-                Err(status) if is_final(&status) => {
+                Err(status) if is_permanent_rejection(&status) => {
                     tracing::error!("{}", status.message());
                     return self.removed.cancel();
                 }
@@ -108,9 +108,9 @@ impl Runner {
             }
             // Messages that were queued for the broken connection are stale.
             while queued.try_recv().is_ok() {
-                self.gauges.failures.inc();
+                self.metrics.failures.inc();
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -121,7 +121,7 @@ impl Runner {
         }
         self.failures += 1;
         // The messages in flight are lost with the stream.
-        self.gauges.failures.inc();
+        self.metrics.failures.inc();
     }
 
     /// Sends batches until the connection fails or the link is dropped.
@@ -129,7 +129,7 @@ impl Runner {
         let (batches, receiver) = mpsc::channel(MAX_UNSENT);
         let mut client = self.client.clone();
         let mut call = Box::pin(async move { client.messages(ReceiverStream::new(receiver)).await });
-        let mut asked = Box::pin(probe(self.client.clone(), self.gauges.round_trip_seconds.clone()));
+        let mut asked = Box::pin(probe(self.client.clone(), self.metrics.round_trip_seconds.clone()));
         let mut answered = false;
         let mut again = tokio::time::interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
         let mut left = VecDeque::new();
@@ -140,15 +140,15 @@ impl Runner {
                 ended = &mut call => {
                     return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer closed the connection")));
                 }
-                there = &mut asked, if !answered => {
+                is_reachable = &mut asked, if !answered => {
                     answered = true;
-                    if there {
-                        self.up();
+                    if is_reachable {
+                        self.set_connected();
                     }
                     continue;
                 }
                 _ = again.tick(), if answered => {
-                    asked = Box::pin(probe(self.client.clone(), self.gauges.round_trip_seconds.clone()));
+                    asked = Box::pin(probe(self.client.clone(), self.metrics.round_trip_seconds.clone()));
                     answered = false;
                     continue;
                 }
@@ -160,7 +160,7 @@ impl Runner {
             };
             left.extend(messages);
             let batch = batch(&mut left, queued);
-            self.gauges.sent_bytes.inc_by(u64::try_from(batch.encoded_len()).unwrap_or(u64::MAX));
+            self.metrics.sent_bytes.inc_by(u64::try_from(batch.encoded_len()).unwrap_or(u64::MAX));
             tokio::select! {
                 ended = &mut call => {
                     return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer closed the connection")));
@@ -172,11 +172,11 @@ impl Runner {
     }
 
     /// Marks the link as connected, once the peer has answered a probe and has not rejected the stream.
-    fn up(&mut self) {
+    fn set_connected(&mut self) {
         if !self.connected.swap(true, Ordering::Relaxed) {
             tracing::info!(peer = format!("{:x}", self.client.to), "connected to a peer");
             self.failures = 0;
-            self.gauges.active.inc();
+            self.metrics.active.inc();
         }
     }
 }
@@ -191,14 +191,14 @@ async fn probe(mut peer: PeerClient, round_trip_seconds: Histogram) -> bool {
     if answered && peer.members().await.is_ok() {
         round_trip_seconds.observe(start.elapsed().as_secs_f64());
     }
-    tokio::time::sleep(RETRY).await;
+    tokio::time::sleep(RETRY_DELAY).await;
     answered
 }
 
-fn down(connected: &AtomicBool, gauges: &ToPeer) {
+fn set_disconnected(connected: &AtomicBool, metrics: &PeerLinkMetrics) {
     if connected.swap(false, Ordering::Relaxed) {
-        gauges.active.dec();
-        gauges.disconnected.inc();
+        metrics.active.dec();
+        metrics.disconnected.inc();
     }
 }
 

@@ -27,20 +27,20 @@ use tokio_util::sync::CancellationToken;
 pub use client::PeerClient;
 pub use connect::Connector;
 pub use identity::{Identity, REMOVED, clock_ms};
-pub use join::{Joiner, assert_clocks, assert_new, join};
+pub use join::{JoiningMember, check_new_member, check_peer_clocks, join};
 pub use link::MAX_BATCH_BYTES;
-pub use snapshots::Incoming;
+pub use snapshots::SnapshotReceiver;
 pub use wire::from_wire;
 
-use crate::metrics::Gauges;
+use crate::metrics::Metrics;
 use crate::pb::etcdserverpb as pb;
-use crate::raft_node::{Input, Outbound, Outgoing};
+use crate::raft_node::{Input, OutgoingSnapshot, Transport};
 use link::Link;
 
 /// How long an obsolete link stays open to send its queued messages.
-const FLUSH: Duration = Duration::from_secs(1);
+const FLUSH_TIME: Duration = Duration::from_secs(1);
 
-/// The current peers, with a link to each.
+/// The other members of the cluster, each with its stream of Raft messages.
 pub struct Peers {
     identity: Identity,
     connector: Connector,
@@ -49,10 +49,10 @@ pub struct Peers {
     /// Cancels the snapshot that is being sent to each peer. A canceled snapshot reports no result to Raft.
     snapshots: Mutex<HashMap<u64, CancellationToken>>,
     /// Peers that were removed while this member ran.
-    gone: Mutex<BTreeSet<u64>>,
+    removed_peers: Mutex<BTreeSet<u64>>,
     /// The runtime of the Raft thread, on which the links run.
     runtime: tokio::runtime::Handle,
-    gauges: Arc<Gauges>,
+    metrics: Arc<Metrics>,
     /// Cancelled when this member applies its own removal, or a peer reports it.
     pub removed: CancellationToken,
 }
@@ -63,7 +63,7 @@ impl Peers {
         connector: Connector,
         inputs: UnboundedSender<Input>,
         runtime: tokio::runtime::Handle,
-        gauges: Arc<Gauges>,
+        metrics: Arc<Metrics>,
     ) -> Arc<Peers> {
         Arc::new(Peers {
             identity,
@@ -71,9 +71,9 @@ impl Peers {
             inputs,
             links: Mutex::default(),
             snapshots: Mutex::default(),
-            gone: Mutex::default(),
+            removed_peers: Mutex::default(),
             runtime,
-            gauges,
+            metrics,
             removed: CancellationToken::new(),
         })
     }
@@ -82,8 +82,8 @@ impl Peers {
         self.links.lock().get(&id).map(|link| PeerClient::new(link.channel.clone(), self.identity.clone(), id))
     }
 
-    pub fn is_gone(&self, id: u64) -> bool {
-        self.gone.lock().contains(&id)
+    pub fn is_fully_removed(&self, id: u64) -> bool {
+        self.removed_peers.lock().contains(&id)
     }
 
     /// Returns whether the message stream to a peer is open.
@@ -92,7 +92,7 @@ impl Peers {
     }
 }
 
-impl Outbound for Arc<Peers> {
+impl Transport for Arc<Peers> {
     fn send(&self, messages: Vec<Message>) {
         let mut by_peer: HashMap<u64, Vec<Message>> = HashMap::new();
         for message in messages {
@@ -100,11 +100,11 @@ impl Outbound for Arc<Peers> {
         }
         let links = self.links.lock();
         for (to, messages) in by_peer {
-            let beats = messages.iter().any(|message| message.get_msg_type() == MessageType::MsgHeartbeat);
+            let has_heartbeat = messages.iter().any(|message| message.get_msg_type() == MessageType::MsgHeartbeat);
             let sent = links.get(&to).is_some_and(|link| link.send(messages));
             if !sent {
-                if beats {
-                    self.gauges.unsent_heartbeats.inc();
+                if has_heartbeat {
+                    self.metrics.unsent_heartbeats.inc();
                 }
                 // This runs on the Raft thread, so the receiver still exists.
                 let _ = self.inputs.send(Input::Unreachable(to));
@@ -112,19 +112,19 @@ impl Outbound for Arc<Peers> {
         }
     }
 
-    fn send_snapshot(&self, outgoing: Outgoing) {
+    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         let (to, term) = (outgoing.message.to, outgoing.message.term);
         let Some(client) = self.client(to) else {
             let _ = self.inputs.send(Input::SnapshotSent { to, term, arrived: false });
             return;
         };
-        let unwanted = CancellationToken::new();
-        if let Some(earlier) = self.snapshots.lock().insert(to, unwanted.clone()) {
+        let cancel = CancellationToken::new();
+        if let Some(earlier) = self.snapshots.lock().insert(to, cancel.clone()) {
             earlier.cancel();
         }
         let inputs = self.inputs.clone();
         self.runtime.spawn(async move {
-            let Some(sent) = unwanted.run_until_cancelled(snapshots::send(client, outgoing)).await else {
+            let Some(sent) = cancel.run_until_cancelled(snapshots::send(client, outgoing)).await else {
                 tracing::info!(to = format!("{to:x}"), "canceled sending a snapshot that is no longer needed");
                 return;
             };
@@ -135,8 +135,8 @@ impl Outbound for Arc<Peers> {
         });
     }
 
-    fn stop_snapshots(&self) {
-        self.snapshots.lock().drain().for_each(|(_, unwanted)| unwanted.cancel());
+    fn cancel_snapshots(&self) {
+        self.snapshots.lock().drain().for_each(|(_, cancel)| cancel.cancel());
     }
 
     fn set_removed(&self) {
@@ -148,12 +148,12 @@ impl Outbound for Arc<Peers> {
         let mut links = self.links.lock();
         for (id, link) in links.extract_if(|id, link| !others().any(|m| m.id == *id && m.peer_ur_ls == link.urls)) {
             if !others().any(|m| m.id == id) {
-                self.gone.lock().insert(id);
+                self.removed_peers.lock().insert(id);
                 self.snapshots.lock().remove(&id).inspect(CancellationToken::cancel);
             }
             // The last queued messages may tell the peer of its removal.
             self.runtime.spawn(async move {
-                tokio::time::sleep(FLUSH).await;
+                tokio::time::sleep(FLUSH_TIME).await;
                 drop(link);
             });
         }
@@ -169,8 +169,8 @@ impl Outbound for Arc<Peers> {
             let _entered = self.runtime.enter();
             let channel = self.connector.channel(&member.peer_ur_ls);
             let client = PeerClient::new(channel.clone(), self.identity.clone(), member.id);
-            let gauges = self.gauges.peers.to(self.identity.from, member.id);
-            let link = Link::start(member, channel, client, self.inputs.clone(), (self.removed.clone(), gauges));
+            let metrics = self.metrics.peers.to(self.identity.from, member.id);
+            let link = Link::start(member, channel, client, self.inputs.clone(), (self.removed.clone(), metrics));
             links.insert(member.id, link);
         }
     }

@@ -10,27 +10,27 @@ use tonic::Status;
 
 use super::client::PeerClient;
 use super::wire;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::kvraft::SnapshotPiece;
-use crate::raft_node::{Input, Outgoing, ReceivedSnapshot};
+use crate::raft_node::{Input, OutgoingSnapshot, ReceivedSnapshot};
 use crate::snapshot::{Reader, Writer};
 use crate::state::State;
 
-pub async fn send(mut client: PeerClient, outgoing: Outgoing) -> Result<(), Status> {
-    let Outgoing { message, captured } = outgoing;
+pub async fn send(mut client: PeerClient, outgoing: OutgoingSnapshot) -> Result<(), Status> {
+    let OutgoingSnapshot { message, captured } = outgoing;
     let index = captured.head.applied_index;
     tracing::info!(to = format!("{:x}", client.to), index, "sending a snapshot to a peer");
-    let announced = SnapshotPiece { message: Some(wire::to_wire(message)), ..SnapshotPiece::default() };
+    let first_piece = SnapshotPiece { message: Some(wire::to_wire(message)), ..SnapshotPiece::default() };
     let pieces = Writer::new(&captured.head, captured.records.clone());
     drop(captured);
     let pieces = pieces.map(|blob| SnapshotPiece { blob, ..SnapshotPiece::default() });
-    client.snapshot(futures::stream::iter(std::iter::once(announced).chain(pieces))).await
+    client.snapshot(futures::stream::iter(std::iter::once(first_piece).chain(pieces))).await
 }
 
 /// Receives one snapshot at a time, because each takes as much memory as the state. A newer snapshot supersedes one
 /// that is still arriving. While one is being written to disk, the next waits at its sender.
 #[derive(Default)]
-pub struct Incoming {
+pub struct SnapshotReceiver {
     /// The term of the newest snapshot, and the token that cancels it when it is superseded.
     newest: Mutex<(u64, CancellationToken)>,
     receive_lock: Arc<AsyncMutex<()>>,
@@ -38,9 +38,9 @@ pub struct Incoming {
     drain: CancellationToken,
 }
 
-impl Incoming {
-    pub fn new(drain: CancellationToken) -> Incoming {
-        Incoming { drain, ..Incoming::default() }
+impl SnapshotReceiver {
+    pub fn new(drain: CancellationToken) -> SnapshotReceiver {
+        SnapshotReceiver { drain, ..SnapshotReceiver::default() }
     }
 
     /// Receives and decodes a snapshot, and returns it as an input for Raft.
@@ -58,7 +58,8 @@ impl Incoming {
             let state = Box::new(read(pieces).await?);
             Ok(ReceivedSnapshot { state, receive_lock: Some(receive_lock) })
         };
-        let arrived = outdated.run_until_cancelled(receiving).await.unwrap_or_else(|| Err(self.why_ended()))?;
+        let arrived =
+            outdated.run_until_cancelled(receiving).await.unwrap_or_else(|| Err(self.cancellation_error()))?;
         Ok(Input::Snapshot(message, arrived))
     }
 
@@ -75,8 +76,8 @@ impl Incoming {
         Ok(outdated)
     }
 
-    fn why_ended(&self) -> Status {
-        if self.drain.is_cancelled() { Refusal::Stopped.into() } else { superseded() }
+    fn cancellation_error(&self) -> Status {
+        if self.drain.is_cancelled() { RequestError::Stopped.into() } else { superseded() }
     }
 }
 
@@ -84,10 +85,10 @@ async fn read(mut pieces: impl Stream<Item = Result<SnapshotPiece, Status>> + Un
     let mut reader = Reader::default();
     failpoint!("snapshot-in-receive");
     while let Some(piece) = pieces.next().await {
-        reader.take(&piece?.blob).map_err(damaged)?;
+        reader.take(&piece?.blob).map_err(corrupt)?;
     }
     let state = tokio::task::spawn_blocking(move || reader.finish()).await;
-    let state = state.map_err(|_| Status::internal("the snapshot decoding task failed"))?.map_err(damaged)?;
+    let state = state.map_err(|_| Status::internal("the snapshot decoding task failed"))?.map_err(corrupt)?;
     failpoint!("snapshot-received");
     Ok(state)
 }
@@ -96,7 +97,7 @@ fn superseded() -> Status {
     Status::aborted("superseded by a newer snapshot")
 }
 
-fn damaged(error: anyhow::Error) -> Status {
+fn corrupt(error: anyhow::Error) -> Status {
     Status::data_loss(format!("{error:#}"))
 }
 
@@ -111,7 +112,7 @@ mod tests {
     type Pieces = mpsc::UnboundedSender<Result<SnapshotPiece, Status>>;
 
     /// Returns a snapshot stream of this term that so far holds only the Raft message.
-    fn announced(term: u64) -> (Pieces, UnboundedReceiverStream<Result<SnapshotPiece, Status>>) {
+    fn first_piece(term: u64) -> (Pieces, UnboundedReceiverStream<Result<SnapshotPiece, Status>>) {
         let (pieces, receiver) = mpsc::unbounded_channel();
         let message = wire::to_wire(Message { term, from: term, to: 9, ..Message::default() });
         let piece = SnapshotPiece { message: Some(message), ..SnapshotPiece::default() };
@@ -127,9 +128,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_newer_snapshot_ends_the_one_that_comes_in() {
-        let incoming = Incoming::default();
-        let ((older_pieces, older), (pieces, newer)) = (announced(3), announced(4));
+    async fn a_newer_snapshot_cancels_the_one_being_received() {
+        let incoming = SnapshotReceiver::default();
+        let ((older_pieces, older), (pieces, newer)) = (first_piece(3), first_piece(4));
         send_all(&pieces);
         drop(pieces);
         // The older snapshot is never sent completely.
@@ -142,9 +143,9 @@ mod tests {
     /// Until the previous snapshot is on disk, the next one would be another copy of the state in memory.
     #[tokio::test]
     async fn the_next_snapshot_waits_until_the_one_before_is_in_place() {
-        let incoming = Incoming::default();
+        let incoming = SnapshotReceiver::default();
         let received = async |term| {
-            let (pieces, receiver) = announced(term);
+            let (pieces, receiver) = first_piece(term);
             send_all(&pieces);
             drop(pieces);
             incoming.receive(receiver).await
@@ -159,10 +160,10 @@ mod tests {
 
     /// Otherwise the transfer would delay the shutdown.
     #[tokio::test]
-    async fn a_member_that_ends_takes_no_more_of_a_snapshot() {
+    async fn shutdown_cancels_a_snapshot_being_received() {
         let drain = CancellationToken::new();
-        let incoming = Incoming::new(drain.clone());
-        let (pieces, receiver) = announced(3);
+        let incoming = SnapshotReceiver::new(drain.clone());
+        let (pieces, receiver) = first_piece(3);
         let receiving = incoming.receive(receiver);
         tokio::pin!(receiving);
         assert!(futures::poll!(receiving.as_mut()).is_pending());
@@ -172,9 +173,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_snapshot_ends_nothing() {
-        let incoming = Incoming::default();
-        let ((pieces, newer), (older_pieces, older)) = (announced(4), announced(3));
+    async fn an_older_snapshot_cancels_nothing() {
+        let incoming = SnapshotReceiver::default();
+        let ((pieces, newer), (older_pieces, older)) = (first_piece(4), first_piece(3));
         send_all(&pieces);
         let receive_older = async {
             let refused = incoming.receive(older).await;

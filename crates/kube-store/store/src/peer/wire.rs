@@ -1,4 +1,5 @@
-//! Converts Raft messages to and from our own protobuf types, so that no other decoder sees a peer's bytes.
+//! Converts Raft messages to and from our own protobuf types, so that raft-rs's own decoder never parses a peer's
+//! bytes.
 
 use bytes::Bytes;
 use raft::prelude::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};

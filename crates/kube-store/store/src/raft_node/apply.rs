@@ -6,24 +6,25 @@ use prost::Message as _;
 use raft::prelude::{ConfChangeType, ConfChangeV2, Entry, EntryType};
 use raft::storage::MemStorage;
 use raft::{Raft, RawNode};
+use raftlog::EntryId;
 use tokio::sync::oneshot;
 
 use super::checkpoint_scheduler::UnsavedSize;
 use super::effects::{Delivery, Effects};
 use super::entry;
-use super::handle::Answer;
+use super::handle::ProposalResult;
 use super::log_view::LogView;
 use super::propose::Proposals;
-use crate::auth::{attributed, attribution};
-use crate::error::Refusal;
+use crate::auth::{inner_op, split_principal};
+use crate::error::RequestError;
 use crate::members;
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, TxnRequest};
 use crate::pb::kvraft::{Bootstrap, Command, ConfChange, MemberChange, command::Op};
-use crate::shared::Shared;
-use crate::state::{Applied, Outcome, State};
+use crate::shared::SharedState;
+use crate::state::{Outcome, State};
 
-type Answers = Vec<(oneshot::Sender<Answer>, Answer)>;
+type Responses = Vec<(oneshot::Sender<ProposalResult>, ProposalResult)>;
 
 /// The result of applying a batch of entries.
 pub struct AppliedBatch {
@@ -36,36 +37,27 @@ pub struct AppliedBatch {
     pub state_bytes: u64,
 }
 
-/// Applies one batch. It borrows what an entry can change besides the state.
+/// Applies one batch of entries. It borrows the parts of the core that applying can change.
 pub struct Applier<'a> {
     /// Receives configuration changes.
-    node: &'a mut RawNode<LogView>,
-    shared: &'a Shared,
-    proposals: &'a mut Proposals,
+    pub node: &'a mut RawNode<LogView>,
+    pub shared: &'a SharedState,
+    pub proposals: &'a mut Proposals,
     /// Receives the new member list, and whether this member was removed.
-    effects: &'a mut Effects,
+    pub effects: &'a mut Effects,
 }
 
-impl<'a> Applier<'a> {
-    pub fn new(
-        node: &'a mut RawNode<LogView>,
-        shared: &'a Shared,
-        proposals: &'a mut Proposals,
-        effects: &'a mut Effects,
-    ) -> Applier<'a> {
-        Applier { node, shared, proposals, effects }
-    }
-
+impl Applier<'_> {
     /// Applies the entries under one write lock. An error is fatal; a refused command is only an error response.
     pub fn apply(mut self, entries: Vec<Entry>) -> Result<AppliedBatch> {
-        let mut answers = Answers::with_capacity(entries.len());
+        let mut answers = Responses::with_capacity(entries.len());
         let mut transactions = Vec::new();
         let mut state = self.shared.state.write();
         let previous_term = state.applied.term;
         let mut revision = state.kv.revision();
         for entry in entries {
             assert_eq!(entry.index, state.applied.index + 1, "entries are applied once, in order");
-            state.applied = Applied { index: entry.index, term: entry.term };
+            state.applied = EntryId { index: entry.index, term: entry.term };
             self.apply_entry(entry, &mut state, &mut answers)?;
             failpoint!("raft-in-apply");
             if state.kv.revision() > revision {
@@ -81,7 +73,7 @@ impl<'a> Applier<'a> {
         })
     }
 
-    fn apply_entry(&mut self, entry: Entry, state: &mut State, answers: &mut Answers) -> Result<()> {
+    fn apply_entry(&mut self, entry: Entry, state: &mut State, answers: &mut Responses) -> Result<()> {
         match entry.entry_type() {
             EntryType::EntryNormal => self.apply_command(entry, state, answers),
             EntryType::EntryConfChangeV2 => self.apply_conf_change(entry, state, answers),
@@ -92,18 +84,15 @@ impl<'a> Applier<'a> {
     }
 
     /// A change that is no longer valid for the current members is refused on every member and changes nothing.
-    fn apply_conf_change(&mut self, entry: Entry, state: &mut State, answers: &mut Answers) -> Result<()> {
+    fn apply_conf_change(&mut self, entry: Entry, state: &mut State, answers: &mut Responses) -> Result<()> {
         let change =
             ConfChange::decode(Bytes::from(entry.data)).context("malformed membership change in the Raft log")?;
         if change.changes.is_empty() {
             return self.leave_joint(&change, state);
         }
-        let principal = self.proposals.complete(&entry.context).map(|proposal| proposal.answer);
-        let answer = match self.change_members(&change, state) {
-            Ok(()) => Ok(Outcome::Members(state.member_list())),
-            Err(refusal) => Err(refusal),
-        };
-        answers.extend(principal.map(|principal| (principal, answer)));
+        let responder = self.proposals.complete(&entry.context).map(|proposal| proposal.answer);
+        let answer = self.change_members(&change, state).map(|()| Outcome::Members(state.member_list()));
+        answers.extend(responder.map(|responder| (responder, answer)));
         Ok(())
     }
 
@@ -114,7 +103,7 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         self.change_conf(&members::to_raft(change), state).context("failed to leave the Raft joint configuration")?;
-        if state.is_gone(self.node.raft.id) {
+        if state.is_fully_removed(self.node.raft.id) {
             self.mark_removed();
         }
         Ok(())
@@ -153,53 +142,53 @@ impl<'a> Applier<'a> {
             }
     }
 
-    fn change_members(&mut self, change: &ConfChange, state: &mut State) -> Result<(), Refusal> {
+    fn change_members(&mut self, change: &ConfChange, state: &mut State) -> Result<(), RequestError> {
         let wanted = authorized(change, state)?;
         members::check(state, &wanted)?;
         self.change_conf(&members::to_raft(change), state).map_err(|error| {
             tracing::warn!(%error, "Raft rejected a membership change");
-            Refusal::NotEnoughStarted
+            RequestError::NotEnoughStarted
         })?;
         tracing::info!(kind = ?wanted.kind(), member = ?wanted.member, also = wanted.and.len(), "membership changed");
         members::apply(state, &wanted);
-        if members::removes(&wanted, self.node.raft.id) && state.is_gone(self.node.raft.id) {
+        if members::removes(&wanted, self.node.raft.id) && state.is_fully_removed(self.node.raft.id) {
             self.mark_removed();
         }
         self.effects.members = Some(state.member_list());
         Ok(())
     }
 
-    fn apply_command(&mut self, entry: Entry, state: &mut State, answers: &mut Answers) -> Result<()> {
+    fn apply_command(&mut self, entry: Entry, state: &mut State, answers: &mut Responses) -> Result<()> {
         let proposal = self.proposals.complete(&entry.context);
         if entry.data.is_empty() {
-            // A new leader's first entry, or a membership change that `void_extra_conf_changes` emptied.
-            answers.extend(proposal.map(|proposal| (proposal.answer, Err(Refusal::ConfChangePending))));
+            // A new leader's first entry, or a membership change that `blank_extra_conf_changes` emptied.
+            answers.extend(proposal.map(|proposal| (proposal.answer, Err(RequestError::ConfChangePending))));
             return Ok(());
         }
         // A local proposal still has its command, which saves decoding it.
-        let (op, principal) = match proposal {
+        let (op, responder) = match proposal {
             Some(proposal) => (proposal.op, Some(proposal.answer)),
             None => (entry::decode(entry.data)?, None),
         };
-        let revoked = match attributed(&op) {
+        let revoked = match inner_op(&op) {
             Some(Op::LeaseRevoke(r)) => Some(r.id),
             _ => None,
         };
-        let updates_member = matches!(attributed(&op), Some(Op::MemberUpdate(_)));
+        let updates_member = matches!(inner_op(&op), Some(Op::MemberUpdate(_)));
         let answer = state.apply(op);
         if let Ok(outcome) = &answer {
-            self.shared.gauges.count_outcome(outcome);
+            self.shared.metrics.count_outcome(outcome);
         }
         if updates_member {
             self.effects.members = Some(state.member_list());
         }
         match (&answer, revoked) {
             (Ok(Outcome::LeaseGrant(granted)), _) => self.shared.lessor.renew(granted.id, granted.ttl),
-            (Ok(Outcome::Auth(effect)), _) => self.shared.authenticator.follow(effect),
-            (Ok(_) | Err(Refusal::LeaseNotFound), Some(id)) => self.shared.lessor.revoked(id),
+            (Ok(Outcome::Auth(effect)), _) => self.shared.authenticator.apply_effect(effect),
+            (Ok(_) | Err(RequestError::LeaseNotFound), Some(id)) => self.shared.lessor.revoked(id),
             _ => {}
         }
-        answers.extend(principal.map(|principal| (principal, answer)));
+        answers.extend(responder.map(|responder| (responder, answer)));
         Ok(())
     }
 }
@@ -218,12 +207,13 @@ pub fn replay(state: &mut State, entry: &raftlog::Entry, metadata: &Bytes) -> bo
         Some(EntryType::EntryConfChange) | None => None,
     };
     if replayed.is_some() {
-        state.applied = Applied { index: entry.index, term: entry.term };
+        state.applied = EntryId { index: entry.index, term: entry.term };
     }
     replayed.is_some()
 }
 
-/// Changes the state as [`Applier::apply_conf_change`] does. Returns `None`, and changes nothing, to leave it to that.
+/// Changes the state as [`Applier::apply_conf_change`] does. Returns `None` and changes nothing if the entry must wait
+/// for the [`Applier`].
 fn replay_conf_change(state: &mut State, entry: &raftlog::Entry, metadata: &Bytes) -> Option<()> {
     let change = ConfChange::decode(entry.data.clone()).ok()?;
     let me = Bootstrap::decode(metadata.clone()).ok()?.member_id;
@@ -249,20 +239,20 @@ fn replay_conf_change(state: &mut State, entry: &raftlog::Entry, metadata: &Byte
 }
 
 /// Decodes the membership change inside a Raft configuration change, and checks that its caller is authorized.
-fn authorized(change: &ConfChange, state: &State) -> Result<MemberChange, Refusal> {
+fn authorized(change: &ConfChange, state: &State) -> Result<MemberChange, RequestError> {
     let op = Command::decode(change.context.clone()).ok().and_then(|command| command.op);
-    let op = op.filter(|op| attributed(op).is_some()).ok_or(Refusal::MemberNotFound)?;
-    let (principal, op) = attribution(op);
+    let op = op.filter(|op| inner_op(op).is_some()).ok_or(RequestError::MemberNotFound)?;
+    let (principal, op) = split_principal(op);
     state.authorize(&principal, &op)?;
     match op {
         Op::MemberChange(wanted) => Ok(wanted),
-        _ => Err(Refusal::MemberNotFound),
+        _ => Err(RequestError::MemberNotFound),
     }
 }
 
 /// Whether the time to apply a command grows with the number of keys in the store.
 pub fn may_be_slow(op: &Op) -> bool {
-    match attributed(op) {
+    match inner_op(op) {
         Some(Op::DeleteRange(request)) => is_range(request),
         Some(Op::Txn(txn)) => deletes_a_range(txn),
         Some(Op::Compaction(_) | Op::BumpRevision(_)) => true,
@@ -327,15 +317,15 @@ mod tests {
             authorized(&change, &state)
         };
         let check = |principal: Principal, expected: Result<(), Error>| {
-            let asked = carried(principal.clone().sign(Op::MemberChange(wanted.clone())));
-            assert_eq!(asked, expected.map(|()| wanted.clone()).map_err(Refusal::Auth), "{principal:?}");
+            let asked = carried(principal.clone().attach_to(Op::MemberChange(wanted.clone())));
+            assert_eq!(asked, expected.map(|()| wanted.clone()).map_err(RequestError::Auth), "{principal:?}");
         };
         check(Principal::Anonymous, Err(Error::UserEmpty));
         check(user("ann"), Err(Error::PermissionDenied));
         check(user(ROOT), Ok(()));
         check(Principal::Member, Ok(()));
-        let other = user(ROOT).sign(Op::Compaction(pb::CompactionRequest::default()));
-        assert_eq!(carried(other), Err(Refusal::MemberNotFound));
+        let other = user(ROOT).attach_to(Op::Compaction(pb::CompactionRequest::default()));
+        assert_eq!(carried(other), Err(RequestError::MemberNotFound));
     }
 
     #[test]
@@ -357,11 +347,11 @@ mod tests {
     fn replay_changes_members_as_the_applier_does_and_stops_at_the_members_own_removal() {
         let member = |id| pb::Member { id, ..pb::Member::default() };
         let bootstrap = Bootstrap { cluster_id: 9, member_id: 1, members: [1, 2, 3].map(member).into() };
-        let (metadata, mut replayed) = (bootstrap.encode_to_vec().into(), State::founded(bootstrap.clone()));
+        let (metadata, mut replayed) = (bootstrap.encode_to_vec().into(), State::bootstrapped(bootstrap.clone()));
         let gate = Authenticator::new(token::Config::Simple { ttl: Duration::MAX }, 4);
-        let shared = Shared::new(1, State::founded(bootstrap), gate);
+        let shared = SharedState::new(1, State::bootstrapped(bootstrap), gate);
         let storage =
-            LogView::new(Applied::default(), replayed.conf.clone(), Default::default(), Vec::new(), Retention::of(0));
+            LogView::new(EntryId::default(), replayed.conf.clone(), Default::default(), Vec::new(), Retention::of(0));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft::Config::new(1), storage, &logger).expect("a valid configuration");
         let step = |kind: Kind, id, and| MemberChange { kind: kind.into(), member: Some(member(id)), and };
@@ -384,7 +374,9 @@ mod tests {
             let entry = Entry { index, term: 1, ..entry };
             assert!(replay(&mut replayed, &to_log(entry.clone()), &metadata), "entry {index}");
             let (mut proposals, mut effects) = (Proposals::default(), Effects::default());
-            Applier::new(&mut node, &shared, &mut proposals, &mut effects).apply(vec![entry]).expect("valid");
+            Applier { node: &mut node, shared: &shared, proposals: &mut proposals, effects: &mut effects }
+                .apply(vec![entry])
+                .expect("valid");
             assert_eq!(sorted(replayed.head()), sorted(shared.state.read().head()), "entry {index}");
             assert_eq!(replayed.members.len(), members, "entry {index}");
         }
@@ -396,9 +388,9 @@ mod tests {
     #[test]
     fn a_batch_changes_the_state_and_returns_responses_without_sending_them() {
         let shared =
-            Shared::new(1, State::default(), Authenticator::new(token::Config::Simple { ttl: Duration::MAX }, 4));
+            SharedState::new(1, State::default(), Authenticator::new(token::Config::Simple { ttl: Duration::MAX }, 4));
         let view =
-            LogView::new(Applied::default(), Default::default(), Default::default(), Vec::new(), Retention::of(0));
+            LogView::new(EntryId::default(), Default::default(), Default::default(), Vec::new(), Retention::of(0));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft::Config::new(1), view, &logger).expect("a valid configuration");
         let (mut proposals, mut effects) = (Proposals::default(), Effects::default());
@@ -411,8 +403,10 @@ mod tests {
             ..entry::encode(&Command { op: Some(put_of(key)) }, entry::id_context(id))
         };
         let entries = vec![put(1, "remote", 99), put(2, "local", 7)];
-        let batch = Applier::new(&mut node, &shared, &mut proposals, &mut effects).apply(entries).expect("valid");
-        assert_eq!(shared.state.read().applied, Applied { index: 2, term: 1 });
+        let batch = Applier { node: &mut node, shared: &shared, proposals: &mut proposals, effects: &mut effects }
+            .apply(entries)
+            .expect("valid");
+        assert_eq!(shared.state.read().applied, EntryId { index: 2, term: 1 });
         assert_eq!((batch.new_term, proposals.in_flight()), (Some(1), 0));
         assert!(matches!(&batch.delivery, Delivery::Applied { revision: 3, answers, .. } if answers.len() == 1));
         assert!(answered.try_recv().is_err());

@@ -7,7 +7,7 @@
 use tokio::sync::oneshot;
 
 use super::durability::Durability;
-use super::effects::Job;
+use super::effects::CheckpointJob;
 use crate::pb::kvraft::Head;
 use crate::state::State;
 
@@ -30,7 +30,7 @@ pub struct CheckpointScheduler {
     last_index: u64,
     in_progress: bool,
     /// The checkpoint in progress, while it waits for the WAL to sync the `Ready` with this number.
-    waiting_for_wal: Option<(u64, Job)>,
+    waiting_for_wal: Option<(u64, CheckpointJob)>,
     /// Notified when the next checkpoint completes.
     waiters: Vec<oneshot::Sender<()>>,
     /// The `Ready` whose write restarts the WAL after the last installed snapshot. Until it is synced, checkpoints set
@@ -90,11 +90,12 @@ impl CheckpointScheduler {
         self.last_index = head.applied_index;
         self.unsaved = UnsavedSize::default();
         self.in_progress = true;
-        self.waiting_for_wal = Some((wal.last_submitted(), Job { head, changes, whole: false, replaced: None }));
+        self.waiting_for_wal =
+            Some((wal.last_submitted(), CheckpointJob { head, changes, is_full: false, replaced: None }));
     }
 
     /// Returns the checkpoint to write once the WAL has synced every entry in it.
-    pub fn take_job(&mut self, wal: &Durability) -> Option<Job> {
+    pub fn take_job(&mut self, wal: &Durability) -> Option<CheckpointJob> {
         let (_, mut job) = self.waiting_for_wal.take_if(|(number, _)| *number <= wal.last_synced())?;
         job.head.installed &= wal.last_synced() < self.wal_reset;
         Some(job)

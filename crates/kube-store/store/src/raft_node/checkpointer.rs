@@ -5,33 +5,33 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use raftlog::Mark;
+use raftlog::EntryId;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::effects::Job;
+use super::effects::CheckpointJob;
 use super::input::Input;
 use crate::checkpoint::Checkpoint;
-use crate::metrics::Gauges;
+use crate::metrics::Metrics;
 
 /// The engine's cache is freed after this long without a checkpoint.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// Returns the duration after which writing `bytes` counts as a stalled disk.
-fn may_take(bytes: u64) -> Duration {
-    const AT_ALL: Duration = Duration::from_secs(10);
+fn stall_timeout(bytes: u64) -> Duration {
+    const BASE_TIMEOUT: Duration = Duration::from_secs(10);
     const BYTES_PER_SECOND: u64 = 1 << 20;
-    AT_ALL + Duration::from_secs(bytes / BYTES_PER_SECOND)
+    BASE_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND)
 }
 
 /// Estimates the I/O of a checkpoint. Removing records reads and rewrites their pages, and replacing all reads the file.
-fn io_bytes(job: &Job, file_bytes: u64) -> u64 {
+fn io_bytes(job: &CheckpointJob, file_bytes: u64) -> u64 {
     const BYTES_PER_REMOVAL: u64 = 16 << 10;
-    let removed = if job.whole { file_bytes } else { job.changes.removed.len() as u64 * BYTES_PER_REMOVAL };
+    let removed = if job.is_full { file_bytes } else { job.changes.removed.len() as u64 * BYTES_PER_REMOVAL };
     job.changes.written_bytes as u64 + removed.min(file_bytes)
 }
 
 /// Waits for the next job. Returns `None` when the member stops.
-fn next_job(jobs: &Receiver<Job>, checkpoint: &mut dyn Checkpoint) -> Option<Job> {
+fn next_job(jobs: &Receiver<CheckpointJob>, checkpoint: &mut Checkpoint) -> Option<CheckpointJob> {
     match jobs.recv_timeout(IDLE_TIME) {
         Err(RecvTimeoutError::Timeout) => {
             if checkpoint.release_memory() {
@@ -44,33 +44,33 @@ fn next_job(jobs: &Receiver<Job>, checkpoint: &mut dyn Checkpoint) -> Option<Job
 }
 
 pub fn run(
-    mut checkpoint: Box<dyn Checkpoint>,
-    jobs: &Receiver<Job>,
+    mut checkpoint: Checkpoint,
+    jobs: &Receiver<CheckpointJob>,
     inputs: &UnboundedSender<Input>,
-    gauges: &Arc<Gauges>,
+    metrics: &Arc<Metrics>,
 ) {
-    gauges.set_disk_bytes(checkpoint.size_on_disk());
-    while let Some(mut job) = next_job(jobs, &mut *checkpoint) {
+    metrics.disk_bytes.store(checkpoint.size_on_disk(), Ordering::Relaxed);
+    while let Some(mut job) = next_job(jobs, &mut checkpoint) {
         drop(job.replaced.take());
         let start = Instant::now();
-        let mark = Mark { index: job.head.applied_index, term: job.head.applied_term };
+        let entry_id = EntryId { index: job.head.applied_index, term: job.head.applied_term };
         let (written, removed) = (job.changes.written.len(), job.changes.removed.len());
         let bytes = io_bytes(&job, checkpoint.size_on_disk());
         failpoint!("checkpoint-before-save");
-        let saved = gauges.checkpoint_disk.during(may_take(bytes), || {
-            if job.whole {
+        let saved = metrics.checkpoint_disk.track(stall_timeout(bytes), || {
+            if job.is_full {
                 checkpoint.replace(&job.head, &job.changes.written)
             } else {
                 checkpoint.save(&job.head, job.changes)
             }
         });
         failpoint!("checkpoint-after-save");
-        gauges.checkpoints.observe(start.elapsed());
-        gauges.set_disk_bytes(checkpoint.size_on_disk());
+        metrics.checkpoints.observe(start.elapsed());
+        metrics.disk_bytes.store(checkpoint.size_on_disk(), Ordering::Relaxed);
         let input = match saved {
             Ok(()) => {
-                tracing::debug!(index = mark.index, written, removed, "checkpoint saved");
-                Input::Checkpointed(mark)
+                tracing::debug!(index = entry_id.index, written, removed, "checkpoint saved");
+                Input::Checkpointed(entry_id)
             }
             Err(error) => Input::Failed(error),
         };
@@ -79,12 +79,14 @@ pub fn run(
         }
         // The WAL can already be truncated. Defragmenting delays only the next checkpoint.
         let all = checkpoint.size_on_disk();
-        let is_requested = gauges.defragmentation_pending.swap(false, Ordering::Relaxed);
-        if let Err(error) = gauges.checkpoint_disk.during(may_take(all), || checkpoint.tidy(is_requested)) {
+        let is_requested = metrics.defragmentation_pending.swap(false, Ordering::Relaxed);
+        if let Err(error) =
+            metrics.checkpoint_disk.track(stall_timeout(all), || checkpoint.defragment_if_sparse(is_requested))
+        {
             let _ = inputs.send(Input::Failed(error));
             return;
         }
-        gauges.set_disk_bytes(checkpoint.size_on_disk());
+        metrics.disk_bytes.store(checkpoint.size_on_disk(), Ordering::Relaxed);
     }
 }
 
@@ -97,10 +99,11 @@ mod tests {
 
     #[test]
     fn a_large_compaction_is_not_mistaken_for_a_stalled_disk() {
-        let seconds = |removals: usize, whole: bool| {
+        let seconds = |removals: usize, is_full: bool| {
             let mut changes = Unsaved::default();
             changes.removed.resize(removals, Revision { main: 1, sub: 0 });
-            may_take(io_bytes(&Job { head: Head::default(), changes, whole, replaced: None }, 1 << 30)).as_secs()
+            stall_timeout(io_bytes(&CheckpointJob { head: Head::default(), changes, is_full, replaced: None }, 1 << 30))
+                .as_secs()
         };
         assert_eq!([0, 6_400, 400_000].map(|removals| seconds(removals, false)), [10, 110, 1_034]);
         assert_eq!(seconds(0, true), 1_034);

@@ -28,7 +28,7 @@ pub struct Config {
     /// Limits the entries applied under one write lock, so that readers are not blocked for long.
     pub max_applied_bytes: u64,
     /// Applied entries kept in memory for slow followers. A follower that lags further gets a snapshot.
-    pub kept: Retention,
+    pub retention: Retention,
 }
 
 impl Config {

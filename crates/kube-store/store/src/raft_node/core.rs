@@ -1,7 +1,7 @@
-//! The Raft member as a state machine: inputs in, effects out. It does no I/O. [`node`](super::node) carries out its
-//! effects on threads, and the simulation carries them out deterministically.
+//! The Raft member as a state machine: inputs in, effects out. It does no I/O. [`node`](super::node) executes its
+//! effects on threads, and the simulation executes them deterministically.
 //!
-//! The caller repeats: [`Core::take`] some inputs, [`Core::drive`], carry out [`Core::effects`]. This file routes
+//! The caller repeats: [`Core::take`] some inputs, [`Core::drive`], execute [`Core::effects`]. This file routes
 //! inputs to the components and into Raft; [`ready`](super::ready) handles what comes out of Raft.
 
 use std::sync::Arc;
@@ -27,16 +27,16 @@ use super::propose::{Proposals, report_backpressure};
 use super::read_index::ReadIndexQueue;
 use super::shutdown::Phase;
 use super::snapshot_installer::SnapshotInstaller;
-use crate::error::Refusal;
-use crate::leader_watch;
-use crate::shared::Shared;
+use crate::error::RequestError;
+use crate::leader_loss;
+use crate::shared::SharedState;
 
 /// Coordinates raft-rs and the components, each of which owns the state of one concern.
 pub struct Core {
     pub config: Config,
     pub(super) node: RawNode<LogView>,
-    pub(super) shared: Arc<Shared>,
-    /// The I/O to carry out. The caller takes it after [`Core::drive`].
+    pub(super) shared: Arc<SharedState>,
+    /// The I/O to execute. The caller takes it after [`Core::drive`].
     pub effects: Effects,
     pub(super) clock: Clock,
     phase: Phase,
@@ -61,7 +61,7 @@ pub struct Core {
 impl Core {
     /// Restarts Raft from the checkpoint in `shared` and the WAL that continues it. `first_id` must differ between
     /// runs, because the log may still contain request IDs of an earlier one.
-    pub fn new(config: Config, shared: Arc<Shared>, recovered: raftlog::Recovered, first_id: u64) -> Result<Core> {
+    pub fn new(config: Config, shared: Arc<SharedState>, recovered: raftlog::Recovered, first_id: u64) -> Result<Core> {
         let (applied, conf) = {
             let state = shared.state.read();
             (state.applied, state.conf.clone())
@@ -75,7 +75,7 @@ impl Core {
         };
         let entries: Vec<Entry> = recovered.entries.into_iter().map(entry_from_log).collect();
         let conf_changes = ConfChangeBarrier::new(hard_state.commit, &entries);
-        let view = LogView::new(applied, conf, hard_state, entries, config.kept);
+        let view = LogView::new(applied, conf, hard_state, entries, config.retention);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config.for_raft(applied.index), view, &logger)
             .context("cannot start Raft: the WAL does not match the checkpoint")?;
@@ -133,8 +133,8 @@ impl Core {
                 let _ = answer.send(peer.map(|peer| Progress { matched: peer.matched, leader }));
             }
             Input::Persisted { number } => self.on_wal_synced(number),
-            Input::Checkpointed(mark) => {
-                self.on_checkpoint_saved(mark);
+            Input::Checkpointed(entry_id) => {
+                self.on_checkpoint_saved(entry_id);
                 if let Some((message, arrived)) = self.snapshots.take_postponed() {
                     self.step_snapshot(message, arrived)?;
                 }
@@ -179,7 +179,7 @@ impl Core {
             self.transfer_leadership(to);
             self.disk.on_leadership_transfer(now);
         }
-        self.node.mut_store().age();
+        self.node.mut_store().expire_captured();
         self.proposals.drop_canceled();
         self.reads.on_tick(now);
     }
@@ -188,11 +188,11 @@ impl Core {
     pub fn drive(&mut self) -> Result<bool> {
         let deferred = std::mem::take(&mut self.deferred);
         self.apply(deferred)?;
-        self.round()?;
+        self.run_round()?;
         // The round may have unblocked queued requests, for example by electing a leader.
         let can_propose = self.proposals.has_queued() && !self.are_proposals_paused();
         if (can_propose || self.reads.can_request(&self.node.raft)) && !self.has_deferred() {
-            self.round()?;
+            self.run_round()?;
         }
         let log = &self.node.raft.raft_log;
         self.shared.lessor.set_behind(log.applied < log.committed);
@@ -213,13 +213,13 @@ impl Core {
     }
 
     /// Passes queued requests to Raft and handles its output.
-    fn round(&mut self) -> Result<()> {
+    fn run_round(&mut self) -> Result<()> {
         // A member that is shutting down waits for one election, but not for a lost quorum. A removed member gets no
         // responses at all.
         let gives_up = self.phase != Phase::Running && self.clock.is_leaderless_for(self.node.raft.leader_id, 1);
         if gives_up || self.shared.status.is_removed() {
-            self.proposals.refuse_queued(Refusal::Stopped);
-            self.proposals.refuse_in_flight(Refusal::Stopped);
+            self.proposals.refuse_queued(RequestError::Stopped);
+            self.proposals.refuse_in_flight(RequestError::Stopped);
             self.reads.fail_unconfirmed();
         }
         for message in self.filter.take_held(&self.node.raft) {
@@ -273,11 +273,11 @@ impl Core {
             return;
         }
         if self.phase.is_stopping() {
-            self.proposals.refuse_queued(Refusal::Stopped);
+            self.proposals.refuse_queued(RequestError::Stopped);
         } else if self.node.raft.leader_id == raft::INVALID_ID {
-            self.proposals.refuse_queued(Refusal::NoLeader);
+            self.proposals.refuse_queued(RequestError::NoLeader);
         } else if self.is_log_full() {
-            self.proposals.refuse_queued(Refusal::TooManyRequests);
+            self.proposals.refuse_queued(RequestError::TooManyRequests);
         } else {
             self.proposals.propose_queued(&mut self.node.raft, &mut self.request_ids);
             self.shared.status.set_pending(self.proposals.in_flight());
@@ -289,7 +289,7 @@ impl Core {
     fn are_proposals_paused(&self) -> bool {
         let raft = &self.node.raft;
         let is_electing = raft.leader_id == raft::INVALID_ID
-            && !self.clock.is_leaderless_for(raft.leader_id, leader_watch::MAX_LEADERLESS_ELECTIONS.into());
+            && !self.clock.is_leaderless_for(raft.leader_id, leader_loss::MAX_LEADERLESS_ELECTIONS.into());
         let is_behind = raft.state == StateRole::Leader && self.checkpoints.is_behind();
         !self.phase.is_stopping() && (is_behind || is_electing || raft.lead_transferee.is_some())
     }

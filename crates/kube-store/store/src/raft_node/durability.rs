@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use raft::prelude::{Message, MessageType};
 
-/// All numbers are `Ready` numbers.
+/// The progress of the WAL, in `Ready` numbers.
 #[derive(Default)]
 pub struct Durability {
     newest: u64,
@@ -77,7 +77,7 @@ impl Durability {
         self.held.pop_front_if(|(number, _)| *number <= durable).map(|(_, messages)| messages)
     }
 
-    /// Releases messages too early, for a simulation mutant.
+    /// Releases messages too early, which the simulation uses as an injected bug.
     #[cfg(test)]
     pub fn drain_held(&mut self) -> impl Iterator<Item = Message> {
         self.held.drain(..).flat_map(|(_, messages)| messages)

@@ -1,42 +1,41 @@
 //! The I/O that the Raft core requests.
 //!
-//! Writes and deliveries are carried out in order. Messages may be sent before the accompanying writes are durable,
+//! Writes and deliveries are executed in order. Messages may be sent before the accompanying writes are durable,
 //! because the core holds back those that must wait.
 
 use std::sync::Arc;
 
 use mvcc::{Record, Revision, Transaction, Unsaved};
 use raft::prelude::{Entry, HardState, Message};
-use raftlog::Mark;
+use raftlog::EntryId;
 use tokio::sync::oneshot;
 
-use super::handle::Answer;
-use crate::hub::Hub;
+use super::handle::ProposalResult;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::Head;
 use crate::state::State;
+use crate::watch_hub::WatchHub;
 
 pub enum Write {
     /// Appends the entries and the hard state of the `Ready` with this `number`.
     Append { number: u64, entries: Vec<Entry>, hard_state: HardState },
     /// Truncates the WAL up to this entry, which is in a durable checkpoint.
-    Cut(Mark),
+    Truncate(EntryId),
     /// Resets the WAL to continue after this entry, because a durable snapshot has replaced everything before.
-    Jump(Mark),
+    Reset(EntryId),
 }
 
-/// A checkpoint to be written.
-pub struct Job {
+pub struct CheckpointJob {
     pub head: Head,
     pub changes: Unsaved,
     /// The changes are the whole state, and replace the previous checkpoint.
-    pub whole: bool,
+    pub is_full: bool,
     /// The previous state. It is dropped on the checkpoint thread, because freeing a large one takes time.
     pub replaced: Option<Box<State>>,
 }
 
 /// A snapshot for a follower that is too far behind, with its `MsgSnapshot`.
-pub struct Outgoing {
+pub struct OutgoingSnapshot {
     pub message: Message,
     pub captured: Arc<CapturedState>,
 }
@@ -49,19 +48,23 @@ pub struct CapturedState {
 
 /// A notification for waiting requests and watchers.
 pub enum Delivery {
-    /// Commands were applied. Watches are marked before the responses are sent, so that a client with a response can
-    /// rely on the marks. They are woken last, because Tokio first runs the task that was woken last, and events have
-    /// further to travel than responses.
-    Applied { transactions: Vec<Transaction>, revision: i64, answers: Vec<(oneshot::Sender<Answer>, Answer)> },
+    /// Commands were applied. Affected watches are marked before the responses are sent, so that a client with a
+    /// response can rely on its watches having the event pending. The watches are woken last, because Tokio first runs
+    /// the task that was woken last, and an event takes longer to deliver than a response.
+    Applied {
+        transactions: Vec<Transaction>,
+        revision: i64,
+        answers: Vec<(oneshot::Sender<ProposalResult>, ProposalResult)>,
+    },
     /// A snapshot replaced the state.
-    Jumped { revision: i64 },
+    SnapshotInstalled { revision: i64 },
     /// The state is recent enough for these linearizable reads.
     Readable(Vec<oneshot::Sender<()>>),
 }
 
 impl Delivery {
     /// Send errors are ignored, because they mean that the client has stopped waiting.
-    pub fn deliver(self, hub: &Hub) {
+    pub fn deliver(self, hub: &WatchHub) {
         match self {
             Delivery::Applied { transactions, revision, answers } => {
                 let wakeups = hub.publish(&transactions, revision);
@@ -70,7 +73,7 @@ impl Delivery {
                 }
                 wakeups.wake();
             }
-            Delivery::Jumped { revision } => hub.jump(revision),
+            Delivery::SnapshotInstalled { revision } => hub.mark_all(revision),
             Delivery::Readable(readers) => {
                 for reader in readers {
                     let _ = reader.send(());
@@ -85,10 +88,10 @@ pub struct Effects {
     pub writes: Vec<Write>,
     pub deliveries: Vec<Delivery>,
     pub messages: Vec<Message>,
-    pub snapshots: Vec<Outgoing>,
+    pub snapshots: Vec<OutgoingSnapshot>,
     /// This member is no longer the leader, so the snapshots that it is sending must be canceled.
-    pub deposed: bool,
-    pub jobs: Vec<Job>,
+    pub lost_leadership: bool,
+    pub jobs: Vec<CheckpointJob>,
     /// The new member list, if it has changed.
     pub members: Option<Vec<pb::Member>>,
     /// This member was removed from its cluster.

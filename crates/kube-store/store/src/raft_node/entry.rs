@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::prelude::{Entry, EntryType};
 
-use crate::auth::attributed;
+use crate::auth::inner_op;
 use crate::members::conf_change;
 use crate::pb::kvraft::{Command, ConfChange, command::Op};
 
@@ -44,7 +44,7 @@ pub fn is_conf_change(entry: &Entry) -> bool {
 /// A membership change becomes a Raft configuration change whose own context is the command.
 pub fn encode(command: &Command, context: Vec<u8>) -> Entry {
     let data = command.encode_to_vec();
-    match command.op.as_ref().and_then(attributed) {
+    match command.op.as_ref().and_then(inner_op) {
         Some(Op::MemberChange(change)) => {
             let change = ConfChange { context: data.into(), ..conf_change(change) };
             let entry_type = EntryType::EntryConfChangeV2 as i32;
@@ -57,7 +57,7 @@ pub fn encode(command: &Command, context: Vec<u8>) -> Entry {
 /// Decodes the data of a normal entry. An unknown command is an error, because skipping it would make members diverge.
 pub fn decode(data: Vec<u8>) -> Result<Op> {
     let command = Command::decode(Bytes::from(data)).context("cannot decode the command in a Raft log entry")?;
-    let known = command.op.as_ref().and_then(attributed).is_some_and(|op| match op {
+    let known = command.op.as_ref().and_then(inner_op).is_some_and(|op| match op {
         Op::Auth(change) => change.change.is_some(),
         Op::Attributed(_) => false,
         _ => true,

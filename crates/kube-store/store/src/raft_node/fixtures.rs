@@ -6,7 +6,7 @@ use raft::Raft;
 use raft::storage::MemStorage;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::handle::{Answer, Proposal};
+use super::handle::{Proposal, ProposalResult};
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 
@@ -24,12 +24,12 @@ pub fn put_of(key: &'static str) -> Op {
     Op::Put(pb::PutRequest { key: key.into(), ..pb::PutRequest::default() })
 }
 
-pub fn proposal(op: Op) -> (Proposal, oneshot::Receiver<Answer>) {
+pub fn proposal(op: Op) -> (Proposal, oneshot::Receiver<ProposalResult>) {
     proposal_in(None, op)
 }
 
-pub fn proposal_in(only_in: Option<u64>, op: Op) -> (Proposal, oneshot::Receiver<Answer>) {
+pub fn proposal_in(required_term: Option<u64>, op: Op) -> (Proposal, oneshot::Receiver<ProposalResult>) {
     let (answer, answered) = oneshot::channel();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");
-    (Proposal { op, only_in, answer, _permit: permit }, answered)
+    (Proposal { op, required_term, answer, _permit: permit }, answered)
 }

@@ -8,7 +8,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::input::{Input, Progress};
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::kvraft::command::Op;
 use crate::state::Outcome;
 
@@ -18,13 +18,13 @@ const MAX_PROPOSALS: usize = 5_000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_ELECTIONS: u32 = 2;
 
-pub type Answer = Result<Outcome, Refusal>;
+pub type ProposalResult = Result<Outcome, RequestError>;
 
 pub struct Proposal {
     pub op: Op,
     /// If set, the command is proposed only while this member is the leader of this term.
-    pub only_in: Option<u64>,
-    pub answer: oneshot::Sender<Answer>,
+    pub required_term: Option<u64>,
+    pub answer: oneshot::Sender<ProposalResult>,
     /// Held until the proposal is answered.
     pub _permit: OwnedSemaphorePermit,
 }
@@ -46,26 +46,26 @@ impl Handle {
     }
 
     /// Proposes a command, and returns the result of applying it.
-    pub async fn propose(&self, op: Op) -> Answer {
+    pub async fn propose(&self, op: Op) -> ProposalResult {
         self.propose_in(None, op).await
     }
 
     /// Like [`Handle::propose`], but fails unless this member is the leader of `term`. The command is never forwarded.
-    pub async fn propose_as_leader(&self, term: u64, op: Op) -> Answer {
+    pub async fn propose_as_leader(&self, term: u64, op: Op) -> ProposalResult {
         self.propose_in(Some(term), op).await
     }
 
-    async fn propose_in(&self, only_in: Option<u64>, op: Op) -> Answer {
+    async fn propose_in(&self, required_term: Option<u64>, op: Op) -> ProposalResult {
         let permits = self.permits.clone();
-        let permit = permits.try_acquire_owned().map_err(|_| Refusal::TooManyRequests)?;
+        let permit = permits.try_acquire_owned().map_err(|_| RequestError::TooManyRequests)?;
         let (answer, answered) = oneshot::channel();
-        self.send(Input::Propose(Proposal { op, only_in, answer, _permit: permit }))?;
+        self.send(Input::Propose(Proposal { op, required_term, answer, _permit: permit }))?;
         self.wait(answered).await?
     }
 
     /// Returns when the local state includes every write that was acknowledged before this call. It does not wait for
     /// writes that are queued for the disk.
-    pub async fn read_index(&self) -> Result<(), Refusal> {
+    pub async fn read_index(&self) -> Result<(), RequestError> {
         let (ready, is_ready) = oneshot::channel();
         {
             // Sent under the lock, so the Raft thread sees the read before it decides to sync.
@@ -79,36 +79,36 @@ impl Handle {
     }
 
     /// Writes a checkpoint of the current state, and truncates the WAL.
-    pub async fn checkpoint(&self) -> Result<(), Refusal> {
+    pub async fn checkpoint(&self) -> Result<(), RequestError> {
         let (done, is_done) = oneshot::channel();
         self.send(Input::Checkpoint(done))?;
-        is_done.await.map_err(|_| Refusal::Stopped)
+        is_done.await.map_err(|_| RequestError::Stopped)
     }
 
     /// Starts a leadership transfer to another voter. The result is visible only in the status.
-    pub fn transfer_leader(&self, to: u64) -> Result<(), Refusal> {
+    pub fn transfer_leader(&self, to: u64) -> Result<(), RequestError> {
         self.send(Input::TransferLeader(to))
     }
 
     /// Announces a shutdown, so that requests in flight fail early if there is no leader.
-    pub fn drain(&self) -> Result<(), Refusal> {
+    pub fn drain(&self) -> Result<(), RequestError> {
         self.send(Input::Drain)
     }
 
     /// Returns a peer's replication progress, if this member is the leader and knows the peer.
-    pub async fn progress(&self, id: u64) -> Result<Option<Progress>, Refusal> {
+    pub async fn progress(&self, id: u64) -> Result<Option<Progress>, RequestError> {
         let (answer, answered) = oneshot::channel();
         self.send(Input::Progress(id, answer))?;
-        answered.await.map_err(|_| Refusal::Stopped)
+        answered.await.map_err(|_| RequestError::Stopped)
     }
 
-    fn send(&self, input: Input) -> Result<(), Refusal> {
-        self.inputs.send(input).map_err(|_| Refusal::Stopped)
+    fn send(&self, input: Input) -> Result<(), RequestError> {
+        self.inputs.send(input).map_err(|_| RequestError::Stopped)
     }
 
-    async fn wait<T>(&self, answer: oneshot::Receiver<T>) -> Result<T, Refusal> {
+    async fn wait<T>(&self, answer: oneshot::Receiver<T>) -> Result<T, RequestError> {
         let answer = tokio::time::timeout(self.request_timeout, answer).await;
-        answer.map_err(|_| Refusal::TimedOut)?.map_err(|_| Refusal::Stopped)
+        answer.map_err(|_| RequestError::TimedOut)?.map_err(|_| RequestError::Stopped)
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_syncing_raft_thread() {
-        let (inputs, queue) = super::super::inputs();
+        let (inputs, queue) = tokio::sync::mpsc::unbounded_channel();
         let handle = Handle::new(inputs, Duration::from_secs(1));
         *handle.syncing.write() = true;
         assert_eq!((handle.read_index().await, queue.len()), (Ok(()), 0));
@@ -127,7 +127,7 @@ mod tests {
     /// With a long election timeout, requests must wait longer too.
     #[test]
     fn a_request_may_take_two_elections_more() {
-        let timeout = |election| Handle::new(super::super::inputs().0, election).request_timeout;
+        let timeout = |election| Handle::new(tokio::sync::mpsc::unbounded_channel().0, election).request_timeout;
         assert_eq!(timeout(Duration::from_secs(1)), Duration::from_secs(7));
         assert_eq!(timeout(Duration::from_secs(10)), Duration::from_secs(25));
     }

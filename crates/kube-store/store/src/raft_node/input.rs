@@ -1,7 +1,7 @@
 //! The inputs of the Raft member: client requests, peer messages and completed I/O.
 
 use raft::prelude::Message;
-use raftlog::Mark;
+use raftlog::EntryId;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::handle::Proposal;
@@ -32,7 +32,7 @@ pub enum Input {
         number: u64,
     },
     /// The checkpoint at this entry is durable.
-    Checkpointed(Mark),
+    Checkpointed(EntryId),
     /// Writing the WAL or a checkpoint failed.
     Failed(anyhow::Error),
     /// The server accepts no new requests and is finishing the current ones.

@@ -10,32 +10,33 @@ use std::sync::Arc;
 
 use raft::prelude::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, NO_LIMIT, RaftState, Storage, StorageError, util};
+use raftlog::EntryId;
 
 use super::effects::CapturedState;
-use crate::state::{Applied, conf_of};
+use crate::state::conf_state_of;
 
 /// The size limit of the applied entries that are always kept.
-const KEPT_BYTES: u64 = 64 << 20;
+const MAX_RETAINED_BYTES: u64 = 64 << 20;
 /// The size limit of the entries that are kept for an active follower, unless the whole state is larger.
-const LACKED_BYTES: u64 = 256 << 20;
+const MAX_CATCHUP_BYTES: u64 = 256 << 20;
 /// An active follower may lag this many times `--snapshot-catchup-entries`.
-const LACKED_PER_KEPT: u64 = 100;
+const CATCHUP_FACTOR: u64 = 100;
 /// A state that was captured for a snapshot is dropped after this many ticks.
 const CAPTURED_TICKS: u32 = 50;
 
 /// How many applied entries a cluster of several members keeps.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
-    /// The number that is always kept.
+    /// The number of applied entries that is always kept.
     pub entries: u64,
-    /// The number that is kept for a recently active follower that lacks them.
-    pub lacked: u64,
+    /// The most applied entries that are kept while a recently active follower needs them.
+    pub for_active_followers: u64,
 }
 
 impl Retention {
     /// Derives the limits from `--snapshot-catchup-entries`.
     pub fn of(entries: u64) -> Retention {
-        Retention { entries, lacked: entries.saturating_mul(LACKED_PER_KEPT) }
+        Retention { entries, for_active_followers: entries.saturating_mul(CATCHUP_FACTOR) }
     }
 }
 
@@ -49,15 +50,15 @@ pub struct FollowerLag {
 pub struct LogView {
     hard_state: HardState,
     conf: ConfState,
-    /// The entry before the first one here.
-    before: Applied,
+    /// The last entry that is no longer in memory.
+    last_dropped: EntryId,
     entries: VecDeque<Entry>,
     /// The total size of `entries`.
     bytes: u64,
     /// The index up to which entries are applied and durable. `waiting_bytes` is the size of the later ones.
-    settled: u64,
+    applied_and_durable: u64,
     waiting_bytes: u64,
-    kept: Retention,
+    retention: Retention,
     /// Raft requested a snapshot for a follower, and will request it again.
     wants_snapshot: Cell<bool>,
     captured: Option<(Arc<CapturedState>, u32)>,
@@ -65,11 +66,11 @@ pub struct LogView {
 
 impl LogView {
     pub fn new(
-        applied: Applied,
+        applied: EntryId,
         conf: ConfState,
         hard_state: HardState,
         entries: Vec<Entry>,
-        kept: Retention,
+        retention: Retention,
     ) -> LogView {
         let first = entries.first().map_or(applied.index + 1, |e| e.index);
         assert_eq!(first, applied.index + 1, "the log continues the checkpoint");
@@ -77,12 +78,12 @@ impl LogView {
         LogView {
             hard_state,
             conf,
-            before: applied,
+            last_dropped: applied,
             bytes,
-            settled: applied.index,
+            applied_and_durable: applied.index,
             waiting_bytes: bytes,
             entries: entries.into(),
-            kept,
+            retention,
             wants_snapshot: Cell::new(false),
             captured: None,
         }
@@ -94,9 +95,9 @@ impl LogView {
 
     /// Discards all entries after a snapshot was installed.
     pub fn restore(&mut self, metadata: &SnapshotMetadata) {
-        self.before = Applied { index: metadata.index, term: metadata.term };
+        self.last_dropped = EntryId { index: metadata.index, term: metadata.term };
         self.entries.clear();
-        (self.bytes, self.settled, self.waiting_bytes) = (0, metadata.index, 0);
+        (self.bytes, self.applied_and_durable, self.waiting_bytes) = (0, metadata.index, 0);
         self.conf = metadata.conf_state.clone().unwrap_or_default();
     }
 
@@ -114,7 +115,7 @@ impl LogView {
     }
 
     /// Called on every tick. Drops a captured state that is too old.
-    pub fn age(&mut self) {
+    pub fn expire_captured(&mut self) {
         if let Some((_, age)) = &mut self.captured {
             *age += 1;
         }
@@ -134,13 +135,13 @@ impl LogView {
         let Some(first) = entries.first() else {
             return;
         };
-        assert!(first.index > self.before.index, "an applied entry is never replaced");
-        assert!(first.index > self.settled, "nor is one that is settled");
+        assert!(first.index > self.last_dropped.index, "an applied entry is never replaced");
+        assert!(first.index > self.applied_and_durable, "an applied and durable entry is never replaced");
         assert!(first.index <= self.last() + 1, "entries follow each other");
-        let given_way: u64 = self.entries.drain(self.position(first.index)..).map(|entry| bytes_of(&entry)).sum();
-        let come: u64 = entries.iter().map(bytes_of).sum();
-        self.bytes = self.bytes - given_way + come;
-        self.waiting_bytes = self.waiting_bytes - given_way + come;
+        let replaced_bytes: u64 = self.entries.drain(self.position(first.index)..).map(|entry| bytes_of(&entry)).sum();
+        let added_bytes: u64 = entries.iter().map(bytes_of).sum();
+        self.bytes = self.bytes - replaced_bytes + added_bytes;
+        self.waiting_bytes = self.waiting_bytes - replaced_bytes + added_bytes;
         self.entries.extend(entries.iter().cloned());
     }
 
@@ -150,40 +151,43 @@ impl LogView {
     }
 
     /// Records that all entries up to `index` are applied and durable.
-    pub fn settle(&mut self, index: u64) {
-        if index > self.settled {
-            let settled = self.entries.range(self.position(self.settled + 1)..self.position(index + 1));
-            self.waiting_bytes -= settled.map(bytes_of).sum::<u64>();
-            self.settled = index;
+    pub fn set_applied_and_durable(&mut self, index: u64) {
+        if index > self.applied_and_durable {
+            let applied_and_durable =
+                self.entries.range(self.position(self.applied_and_durable + 1)..self.position(index + 1));
+            self.waiting_bytes -= applied_and_durable.map(bytes_of).sum::<u64>();
+            self.applied_and_durable = index;
         }
     }
 
     /// Drops the entries that are applied and durable, and that no follower is expected to need.
-    pub fn trim(&mut self, applied: u64, lacked: FollowerLag) {
-        self.settle(applied);
+    pub fn trim(&mut self, applied: u64, for_active_followers: FollowerLag) {
+        self.set_applied_and_durable(applied);
         let alone = self.conf.voters.len() == 1 && self.conf.learners.is_empty();
-        let kept = if alone { 0 } else { self.kept.entries };
-        let lacked_bytes = LACKED_BYTES.max(lacked.state_bytes);
+        let retention = if alone { 0 } else { self.retention.entries };
+        let max_catchup_bytes = MAX_CATCHUP_BYTES.max(for_active_followers.state_bytes);
         while let Some(first) = self.entries.front().filter(|first| first.index <= applied) {
             let newer = applied - first.index;
-            let is_kept = newer < kept && self.bytes <= KEPT_BYTES;
-            let is_lacked = first.index >= lacked.first && newer < self.kept.lacked && self.bytes <= lacked_bytes;
-            if is_kept || is_lacked {
+            let is_kept = newer < retention && self.bytes <= MAX_RETAINED_BYTES;
+            let is_needed = first.index >= for_active_followers.first
+                && newer < self.retention.for_active_followers
+                && self.bytes <= max_catchup_bytes;
+            if is_kept || is_needed {
                 break;
             }
-            self.before = Applied { index: first.index, term: first.term };
+            self.last_dropped = EntryId { index: first.index, term: first.term };
             self.bytes -= bytes_of(first);
             self.entries.pop_front();
         }
     }
 
     fn last(&self) -> u64 {
-        self.entries.back().map_or(self.before.index, |e| e.index)
+        self.entries.back().map_or(self.last_dropped.index, |e| e.index)
     }
 
-    /// Returns the position in `entries` of an index after `before`.
+    /// Returns the position in `entries` of an index after `last_dropped`.
     fn position(&self, index: u64) -> usize {
-        let offset = index - self.before.index - 1;
+        let offset = index - self.last_dropped.index - 1;
         usize::try_from(offset).expect("entries are in memory")
     }
 }
@@ -205,7 +209,7 @@ impl Storage for LogView {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.before.index {
+        if low <= self.last_dropped.index {
             return Err(StorageError::Compacted.into());
         }
         assert!(high <= self.last() + 1, "asked for entries up to {high}, the last is {}", self.last());
@@ -222,10 +226,10 @@ impl Storage for LogView {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.before.index {
-            return Ok(self.before.term);
+        if index == self.last_dropped.index {
+            return Ok(self.last_dropped.term);
         }
-        if index < self.before.index {
+        if index < self.last_dropped.index {
             return Err(StorageError::Compacted.into());
         }
         let entry = self.entries.get(self.position(index));
@@ -233,7 +237,7 @@ impl Storage for LogView {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.before.index + 1)
+        Ok(self.last_dropped.index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -244,10 +248,10 @@ impl Storage for LogView {
     /// of the state, which happens after Raft's current step.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let captured = self.captured.as_ref().map(|(captured, _)| &captured.head);
-        match captured.filter(|head| head.applied_index >= request_index.max(self.before.index)) {
+        match captured.filter(|head| head.applied_index >= request_index.max(self.last_dropped.index)) {
             Some(head) => {
                 let metadata = SnapshotMetadata {
-                    conf_state: Some(conf_of(head)),
+                    conf_state: Some(conf_state_of(head)),
                     index: head.applied_index,
                     term: head.applied_term,
                 };
@@ -271,16 +275,22 @@ mod tests {
 
     fn view() -> LogView {
         let conf = ConfState { voters: vec![1], ..ConfState::default() };
-        let applied = Applied { index: 10, term: 2 };
-        LogView::new(applied, conf, HardState::default(), entries(11..=14, 3), Retention { entries: 2, lacked: 10 })
+        let applied = EntryId { index: 10, term: 2 };
+        LogView::new(
+            applied,
+            conf,
+            HardState::default(),
+            entries(11..=14, 3),
+            Retention { entries: 2, for_active_followers: 10 },
+        )
     }
 
     /// Returns a log with one peer and entries of 1 MiB each.
-    fn large(range: std::ops::RangeInclusive<u64>, kept: Retention) -> LogView {
+    fn large(range: std::ops::RangeInclusive<u64>, retention: Retention) -> LogView {
         let conf = ConfState { voters: vec![1, 2], ..ConfState::default() };
         let data = vec![0; 1 << 20];
         let entries = range.map(|index| Entry { index, term: 1, data: data.clone(), ..Entry::default() }).collect();
-        LogView::new(Applied::default(), conf, HardState::default(), entries, kept)
+        LogView::new(EntryId::default(), conf, HardState::default(), entries, retention)
     }
 
     const NOBODY_LAGS: FollowerLag = FollowerLag { first: u64::MAX, state_bytes: 0 };
@@ -327,12 +337,12 @@ mod tests {
     }
 
     #[test]
-    fn waiting_entries_are_counted_until_they_are_settled() {
+    fn waiting_entries_are_counted_until_applied_and_durable() {
         let mut view = large(1..=4, Retention::of(10));
         let one = view.bytes / 4;
         assert_eq!(view.waiting_bytes(), 4 * one);
-        view.settle(3);
-        view.settle(2);
+        view.set_applied_and_durable(3);
+        view.set_applied_and_durable(2);
         assert_eq!((view.waiting_bytes(), view.bytes), (one, 4 * one), "none is let go of by that");
         view.append(&[Entry { index: 4, term: 2, ..Entry::default() }]);
         let small = bytes_of(&Entry { index: 4, term: 2, ..Entry::default() });
@@ -346,19 +356,19 @@ mod tests {
 
     #[test]
     fn entries_that_a_follower_needs_are_kept_longer() {
-        let first_left = |kept: Retention, lacked: FollowerLag| {
-            let mut view = large(1..=400, kept);
-            view.trim(400, lacked);
+        let first_left = |retention: Retention, for_active_followers: FollowerLag| {
+            let mut view = large(1..=400, retention);
+            view.trim(400, for_active_followers);
             view.first_index().expect("known")
         };
-        let few = Retention { entries: 10, lacked: 1_000 };
+        let few = Retention { entries: 10, for_active_followers: 1_000 };
         assert_eq!(first_left(few, NOBODY_LAGS), 391, "so many entries");
         assert_eq!(first_left(Retention::of(5_000), NOBODY_LAGS), 338, "or as many as 64 MiB hold");
         assert_eq!(first_left(few, FollowerLag { first: 200, state_bytes: 0 }), 200, "those that a peer lacks");
         assert_eq!(first_left(few, FollowerLag { first: 2, state_bytes: 0 }), 146, "or as many as 256 MiB hold");
         assert_eq!(first_left(few, FollowerLag { first: 2, state_bytes: 1 << 30 }), 2, "unless the state is as large");
         assert_eq!(
-            first_left(Retention { lacked: 20, ..few }, FollowerLag { first: 2, state_bytes: 0 }),
+            first_left(Retention { for_active_followers: 20, ..few }, FollowerLag { first: 2, state_bytes: 0 }),
             381,
             "or so many"
         );

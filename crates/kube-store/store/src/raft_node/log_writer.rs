@@ -13,41 +13,34 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::effects::Write;
 use super::input::Input;
-use crate::metrics::Gauges;
+use crate::metrics::Metrics;
 
 /// No more queued writes are added to a batch of this size.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 /// A slower sync is logged.
 const SLOW_SYNC_MS: u128 = 1_000;
-/// While a sync takes longer than this, the disk counts as hung.
-const MAY_TAKE: Duration = Duration::from_secs(2);
+/// While a sync takes longer than this, the disk counts as stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The log, which the Raft thread may also append to while the log thread is idle.
+/// The WAL, which the Raft thread may also append to while the log thread is idle.
 pub struct Log {
     pub wal: Mutex<Wal>,
     /// Writes that were sent to the log thread and have not succeeded yet.
     pub queued: AtomicUsize,
-    pub gauges: Arc<Gauges>,
+    pub metrics: Arc<Metrics>,
 }
 
-pub struct LogWriter {
-    pub log: Arc<Log>,
-    pub writes: Receiver<Write>,
-    pub inputs: UnboundedSender<Input>,
-}
-
-impl LogWriter {
-    /// Runs until the Raft thread exits or a write fails.
-    pub fn run(self) {
-        if let Err(error) = self.write_all() {
+impl Log {
+    /// The body of the log thread. Runs until the Raft thread exits or a write fails.
+    pub fn run(&self, writes: &Receiver<Write>, inputs: &UnboundedSender<Input>) {
+        if let Err(error) = self.write_all(writes, inputs) {
             // This fails only if the Raft thread has already exited.
-            let _ = self.inputs.send(Input::Failed(error.into()));
+            let _ = inputs.send(Input::Failed(error.into()));
         }
     }
 
-    fn write_all(&self) -> Result<(), raftlog::Error> {
-        let log = &self.log;
-        while let Ok(first) = self.writes.recv() {
+    fn write_all(&self, writes: &Receiver<Write>, inputs: &UnboundedSender<Input>) -> Result<(), raftlog::Error> {
+        while let Ok(first) = writes.recv() {
             let mut records = Vec::new();
             let mut newest = None;
             let mut last = None;
@@ -58,64 +51,60 @@ impl LogWriter {
                 match write {
                     Write::Append { number, entries, hard_state } => {
                         bytes += entries.iter().map(|e| e.data.len()).sum::<usize>();
-                        records.extend(entries.into_iter().map(entry_record));
+                        records.extend(entries.into_iter().map(to_log).map(Record::Entry));
                         newest = Some((number, hard_state));
                     }
-                    // Both refer to earlier entries, so those are synced first.
-                    Write::Cut(_) | Write::Jump(_) => {
+                    // These end the batch, because the entries before them must be synced first.
+                    Write::Truncate(_) | Write::Reset(_) => {
                         last = Some(write);
                         break;
                     }
                 }
-                next = (bytes < MAX_BATCH_BYTES).then(|| self.writes.try_recv().ok()).flatten();
+                next = (bytes < MAX_BATCH_BYTES).then(|| writes.try_recv().ok()).flatten();
             }
             if let Some((number, hard_state)) = newest {
                 // A batch is atomic, so only its last hard state is needed.
                 records.push(state_record(&hard_state));
-                log.append(&records)?;
+                self.append(&records)?;
                 // If the Raft thread has exited, the next `recv` fails and this thread exits too.
-                let _ = self.inputs.send(Input::Persisted { number });
+                let _ = inputs.send(Input::Persisted { number });
             }
             match last {
-                Some(Write::Cut(mark)) => {
-                    let removed = log.gauges.log_disk.during(MAY_TAKE, || log.wal.lock().cut(mark))?;
-                    tracing::debug!(index = mark.index, removed, "purged WAL segments covered by a checkpoint");
+                Some(Write::Truncate(entry_id)) => {
+                    let removed = self.metrics.log_disk.track(STALL_TIMEOUT, || self.wal.lock().truncate(entry_id))?;
+                    tracing::debug!(index = entry_id.index, removed, "purged WAL segments covered by a checkpoint");
                 }
-                Some(Write::Jump(mark)) => {
-                    log.gauges.log_disk.during(MAY_TAKE, || log.wal.lock().jump(mark))?;
-                    tracing::debug!(index = mark.index, "reset the WAL after installing a snapshot");
+                Some(Write::Reset(entry_id)) => {
+                    self.metrics.log_disk.track(STALL_TIMEOUT, || self.wal.lock().reset(entry_id))?;
+                    tracing::debug!(index = entry_id.index, "reset the WAL after installing a snapshot");
                 }
                 _ => {}
             }
-            log.queued.fetch_sub(taken, Ordering::Release);
+            self.queued.fetch_sub(taken, Ordering::Release);
         }
         Ok(())
     }
-}
 
-impl Log {
     /// Appends and syncs on the calling thread.
     pub fn append_now(&self, entries: Vec<Entry>, hard_state: &HardState) -> Result<(), raftlog::Error> {
-        self.append(&Vec::from_iter(entries.into_iter().map(entry_record).chain([state_record(hard_state)])))
+        self.append(&Vec::from_iter(
+            entries.into_iter().map(to_log).map(Record::Entry).chain([state_record(hard_state)]),
+        ))
     }
 
     /// Returns once the records are on disk: [`Wal::append`] ends with `fdatasync`.
     fn append(&self, records: &[Record]) -> Result<(), raftlog::Error> {
         let mut wal = self.wal.lock();
         let start = Instant::now();
-        self.gauges.log_disk.during(MAY_TAKE, || wal.append(records))?;
+        self.metrics.log_disk.track(STALL_TIMEOUT, || wal.append(records))?;
         let took = start.elapsed();
-        self.gauges.syncs.observe(took);
-        self.gauges.set_log_bytes(wal.appended_bytes());
+        self.metrics.wal_syncs.observe(took);
+        self.metrics.log_bytes.store(wal.appended_bytes(), Ordering::Relaxed);
         if took.as_millis() > SLOW_SYNC_MS {
             tracing::warn!(took_ms = took.as_millis(), records = records.len(), "slow fdatasync");
         }
         Ok(())
     }
-}
-
-fn entry_record(entry: Entry) -> Record {
-    Record::Entry(to_log(entry))
 }
 
 pub fn to_log(entry: Entry) -> raftlog::Entry {

@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use raft::prelude::{Message, MessageType};
 use raft::{ProgressState, Raft, RawNode, StateRole, Storage};
 
-use super::propose::void_extra_conf_changes;
+use super::propose::blank_extra_conf_changes;
 use crate::lessor::Lessor;
 
 /// The context of a vote request after a leadership transfer. Members grant it even if they know a leader.
@@ -73,7 +73,7 @@ impl MessageFilter {
                 self.hold(message);
                 return Ok(None);
             }
-            void_extra_conf_changes(raft, &mut message.entries);
+            blank_extra_conf_changes(raft, &mut message.entries);
             // Raft expects proposals without a term.
             message.term = 0;
         }

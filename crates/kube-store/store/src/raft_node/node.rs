@@ -16,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 use super::checkpointer;
 use super::config::Config;
 use super::core::Core;
-use super::effects::{Delivery, Job, Outgoing, Write};
+use super::effects::{CheckpointJob, Delivery, OutgoingSnapshot, Write};
 use super::handle::Handle;
 use super::input::Input;
-use super::log_writer::{Log, LogWriter};
+use super::log_writer::Log;
 use super::threads::{RaftThread, Threads, spawn};
 use crate::checkpoint::Checkpoint;
 use crate::pb::etcdserverpb as pb;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 /// The limits on the number and size of the inputs that are handled in one round, and so written in one WAL batch.
 const MAX_INPUTS: usize = 1_024;
@@ -36,11 +36,11 @@ pub const REMOVED_ELECTIONS: u32 = 3;
 const SEND_DELAY: Duration = Duration::from_millis(2);
 
 /// The transport to the peers. No method blocks.
-pub trait Outbound: Send {
+pub trait Transport: Send {
     fn send(&self, messages: Vec<Message>);
-    fn send_snapshot(&self, outgoing: Outgoing);
+    fn send_snapshot(&self, outgoing: OutgoingSnapshot);
     /// Cancels all snapshots that are being sent.
-    fn stop_snapshots(&self);
+    fn cancel_snapshots(&self);
     /// Opens links to the members that have none.
     fn add_members(&self, members: &[pb::Member]);
     /// Closes the links to all peers that are not in `members`, after sending what is queued.
@@ -49,33 +49,29 @@ pub trait Outbound: Send {
     fn set_removed(&self);
 }
 
-/// Creates the input queue of the Raft thread. It exists before the node, because the peer links need it too.
-pub fn inputs() -> (UnboundedSender<Input>, UnboundedReceiver<Input>) {
-    unbounded_channel()
-}
-
-pub struct Parts {
+pub struct NodeDependencies {
     pub config: Config,
     pub tick: Duration,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedState>,
     pub wal: raftlog::Wal,
     pub recovered: raftlog::Recovered,
-    pub checkpoint: Box<dyn Checkpoint>,
-    pub peers: Box<dyn Outbound>,
+    pub checkpoint: Checkpoint,
+    pub peers: Box<dyn Transport>,
     /// Cancelled when the node ends, whether it failed or was removed.
     pub failed: CancellationToken,
 }
 
-/// Starts the node on a WAL and a checkpoint that belong together.
+/// Starts the node on a WAL and a checkpoint that belong together. The caller creates the input queue, because the
+/// peer links need it first.
 ///
 /// It also spawns the task that notifies clients and watchers, on the caller's runtime. Waking their tasks from within
 /// that runtime is cheaper than from the Raft thread.
 pub fn start(
     raft: RaftThread,
-    parts: Parts,
+    parts: NodeDependencies,
     (inputs_tx, inputs): (UnboundedSender<Input>, UnboundedReceiver<Input>),
 ) -> Result<(Handle, Threads)> {
-    let Parts { config, tick, shared, wal, recovered, checkpoint, peers, failed } = parts;
+    let NodeDependencies { config, tick, shared, wal, recovered, checkpoint, peers, failed } = parts;
     let (writes, writes_rx) = channel();
     let (jobs, jobs_rx) = channel();
     let core = Core::new(config, shared.clone(), recovered, rand::random())?;
@@ -84,21 +80,21 @@ pub fn start(
     tokio::spawn(deliver(deliveries_rx, shared.clone()));
     let election_ticks = u32::try_from(config.election_ticks).unwrap_or(u32::MAX);
     let handle = Handle::new(inputs_tx.clone(), tick.saturating_mul(election_ticks));
-    let log = Arc::new(Log { wal: wal.into(), queued: 0.into(), gauges: shared.gauges.clone() });
-    let writer = LogWriter { log: log.clone(), writes: writes_rx, inputs: inputs_tx.clone() };
+    let log = Arc::new(Log { wal: wal.into(), queued: 0.into(), metrics: shared.metrics.clone() });
+    let (writer_log, writer_inputs) = (log.clone(), inputs_tx.clone());
     let syncing = handle.syncing.clone();
     let node =
         Node { core, inputs, log, syncing, writes, jobs, deliveries, peers, failed, tick, next_tick, removed_at: None };
-    let (checkpoint_inputs, gauges) = (inputs_tx.clone(), shared.gauges.clone());
+    let (checkpoint_inputs, metrics) = (inputs_tx.clone(), shared.metrics.clone());
     let others = vec![
-        spawn("log", move || writer.run())?,
-        spawn("checkpoint", move || checkpointer::run(checkpoint, &jobs_rx, &checkpoint_inputs, &gauges))?,
+        spawn("log", move || writer_log.run(&writes_rx, &writer_inputs))?,
+        spawn("checkpoint", move || checkpointer::run(checkpoint, &jobs_rx, &checkpoint_inputs, &metrics))?,
     ];
     Ok((handle, raft.begin(node, inputs_tx, others)))
 }
 
 /// Runs until the Raft thread exits. The queue needs no limit, because requests in flight are limited and wait for it.
-async fn deliver(mut deliveries: UnboundedReceiver<Delivery>, shared: Arc<Shared>) {
+async fn deliver(mut deliveries: UnboundedReceiver<Delivery>, shared: Arc<SharedState>) {
     while let Some(delivery) = deliveries.recv().await {
         delivery.deliver(&shared.hub);
     }
@@ -110,9 +106,9 @@ pub(super) struct Node {
     log: Arc<Log>,
     syncing: Arc<RwLock<bool>>,
     writes: Sender<Write>,
-    jobs: Sender<Job>,
+    jobs: Sender<CheckpointJob>,
     deliveries: UnboundedSender<Delivery>,
-    peers: Box<dyn Outbound>,
+    peers: Box<dyn Transport>,
     failed: CancellationToken,
     tick: Duration,
     next_tick: Instant,
@@ -138,15 +134,12 @@ impl Node {
             if self.write_directly()? {
                 continue;
             }
-            let tells_followers = self.core.effects.messages.iter().any(|m| m.msg_type() == MessageType::MsgAppend);
+            let has_appends = self.core.effects.messages.iter().any(|m| m.msg_type() == MessageType::MsgAppend);
             let deliveries = std::mem::take(&mut self.core.effects.deliveries);
-            let carried_out = self.carry_out();
-            self.queue_deliveries(deliveries, tells_followers).await;
-            carried_out?;
-            if self.removed_at.is_some_and(|at| at.elapsed() > grace) {
-                return Ok(());
-            }
-            if done {
+            let executed = self.execute_effects();
+            self.queue_deliveries(deliveries, has_appends).await;
+            executed?;
+            if done || self.removed_at.is_some_and(|at| at.elapsed() > grace) {
                 return Ok(());
             }
             if self.core.has_deferred() {
@@ -164,7 +157,8 @@ impl Node {
         let effects = &mut self.core.effects;
         let is_single = matches!(&effects.writes[..], [Write::Append { entries, .. }] if entries.len() == 1);
         let is_idle = effects.deliveries.is_empty() && effects.messages.is_empty() && effects.jobs.is_empty();
-        if !(is_single && is_idle && self.core.shared.status.is_alone()) || self.log.queued.load(Ordering::Acquire) > 0
+        if !(is_single && is_idle && self.core.shared.status.can_skip_read_index())
+            || self.log.queued.load(Ordering::Acquire) > 0
         {
             return Ok(false);
         }
@@ -185,7 +179,7 @@ impl Node {
         Ok(true)
     }
 
-    fn carry_out(&mut self) -> Result<()> {
+    fn execute_effects(&mut self) -> Result<()> {
         let effects = std::mem::take(&mut self.core.effects);
         if let Some(members) = &effects.members {
             self.peers.add_members(members);
@@ -199,8 +193,8 @@ impl Node {
         if let Some(members) = &effects.members {
             self.peers.remove_others(members);
         }
-        if effects.deposed {
-            self.peers.stop_snapshots();
+        if effects.lost_leadership {
+            self.peers.cancel_snapshots();
         }
         effects.snapshots.into_iter().for_each(|outgoing| self.peers.send_snapshot(outgoing));
         failpoint!("raft-after-send");
@@ -224,8 +218,8 @@ impl Node {
 
     /// Passes deliveries on, after yielding so that the links write first. The thread that is woken here may take this
     /// thread's CPU, and the followers' watchers would then wait until all of the leader's are served.
-    async fn queue_deliveries(&mut self, deliveries: Vec<Delivery>, tells_followers: bool) {
-        if tells_followers && !deliveries.is_empty() {
+    async fn queue_deliveries(&mut self, deliveries: Vec<Delivery>, has_appends: bool) {
+        if has_appends && !deliveries.is_empty() {
             tokio::task::yield_now().await;
         }
         for delivery in deliveries {

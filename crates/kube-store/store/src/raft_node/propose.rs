@@ -12,7 +12,7 @@ use raft::{Raft, StateRole, Storage};
 
 use super::entry::{self, RequestIds, context_id, id_context, is_conf_change};
 use super::handle::Proposal;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::kvraft::{Command, command::Op};
 use crate::shared::Status;
 
@@ -30,7 +30,7 @@ pub struct Proposals {
     queued: Vec<Proposal>,
     /// Whether proposing was paused in the previous round.
     was_paused: bool,
-    /// By request ID.
+    /// The proposals that were passed to Raft, by request ID.
     in_flight: HashMap<u64, InFlight>,
 }
 
@@ -57,18 +57,18 @@ impl Proposals {
     /// Refuses leader-only proposals, such as lease expiry, unless this member still leads in their term.
     pub fn refuse_outdated(&mut self, raft: &Raft<impl Storage>) {
         let leads_in = (raft.state == StateRole::Leader).then_some(raft.term);
-        for outdated in self.queued.extract_if(.., |p| p.only_in.is_some() && p.only_in != leads_in) {
-            let _ = outdated.answer.send(Err(Refusal::NotLeader));
+        for outdated in self.queued.extract_if(.., |p| p.required_term.is_some() && p.required_term != leads_in) {
+            let _ = outdated.answer.send(Err(RequestError::NotLeader));
         }
     }
 
-    pub fn refuse_queued(&mut self, refusal: Refusal) {
+    pub fn refuse_queued(&mut self, refusal: RequestError) {
         for proposal in self.queued.drain(..) {
             let _ = proposal.answer.send(Err(refusal));
         }
     }
 
-    pub fn refuse_in_flight(&mut self, refusal: Refusal) {
+    pub fn refuse_in_flight(&mut self, refusal: RequestError) {
         for (_, InFlight { proposal, .. }) in self.in_flight.drain() {
             let _ = proposal.answer.send(Err(refusal));
         }
@@ -89,13 +89,13 @@ impl Proposals {
         }
         let mut ids = ids.into_iter();
         for mut entries in split_by_size(entries) {
-            void_extra_conf_changes(raft, &mut entries);
+            blank_extra_conf_changes(raft, &mut entries);
             let ids: Vec<u64> = ids.by_ref().take(entries.len()).collect();
             let mut message = Message { from: raft.id, entries, ..Message::default() };
             message.set_msg_type(MessageType::MsgPropose);
             if raft.step(message).is_err() {
                 for dropped in ids.iter().filter_map(|id| self.in_flight.remove(id)) {
-                    let _ = dropped.proposal.answer.send(Err(Refusal::NoLeader));
+                    let _ = dropped.proposal.answer.send(Err(RequestError::NoLeader));
                 }
             }
         }
@@ -147,14 +147,14 @@ impl Proposals {
 
 /// Publishes whether checkpoints are too far behind to accept writes, and logs when that begins.
 pub fn report_backpressure(status: &Status, checkpoints_behind: bool) {
-    if status.set_held(checkpoints_behind) && checkpoints_behind {
+    if status.set_writes_paused(checkpoints_behind) && checkpoints_behind {
         tracing::warn!("the disk is too slow for checkpoints; pausing writes until a checkpoint completes");
     }
 }
 
 /// A leader accepts one membership change at a time, and Raft replaces any other with an empty entry. This does the
 /// same first but keeps the request ID, so that the client gets an error instead of a timeout.
-pub fn void_extra_conf_changes(raft: &Raft<impl Storage>, entries: &mut [Entry]) {
+pub fn blank_extra_conf_changes(raft: &Raft<impl Storage>, entries: &mut [Entry]) {
     if raft.state != StateRole::Leader {
         return;
     }
@@ -225,6 +225,6 @@ mod tests {
         let (proposal, mut answered) = proposal(put_of("a"));
         proposals.push(proposal);
         proposals.propose_queued(&mut raft, &mut RequestIds::starting_at(1));
-        assert!(matches!(answered.try_recv(), Ok(Err(Refusal::NoLeader))));
+        assert!(matches!(answered.try_recv(), Ok(Err(RequestError::NoLeader))));
     }
 }

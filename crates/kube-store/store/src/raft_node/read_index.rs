@@ -26,9 +26,9 @@ pub struct Batch {
 #[derive(Default)]
 pub struct ReadIndexQueue {
     queued: Vec<Reader>,
-    /// By request ID, with the tick of the request.
+    /// The unanswered requests by ID, each with the tick at which it was sent.
     requested: HashMap<u64, (u64, Batch)>,
-    /// With the index that the state must reach.
+    /// The answered requests, each with the log index that must be applied before its reads run.
     confirmed: Vec<(u64, Batch)>,
 }
 

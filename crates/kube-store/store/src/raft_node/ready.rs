@@ -9,18 +9,18 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 use raft::prelude::{Entry, Message, MessageType, Ready};
 use raft::{RawNode, StateRole};
-use raftlog::Mark;
+use raftlog::EntryId;
 
 use super::apply::{Applier, may_be_slow};
 use super::core::Core;
 use super::durability::is_safe_before_sync;
-use super::effects::{CapturedState, Delivery, Effects, Job, Outgoing, Write};
+use super::effects::{CapturedState, CheckpointJob, Delivery, Effects, OutgoingSnapshot, Write};
 use super::followers::is_sole_member;
 use super::log_view::{FollowerLag, LogView, bytes_of};
 use super::snapshot_installer::WalReset;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::kvraft::Head;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 /// etcd's threshold for `etcd_server_slow_apply_total`.
 const SLOW_APPLY_MS: u64 = 100;
@@ -42,7 +42,7 @@ impl Core {
         }
         capture_snapshot_if_wanted(self.node.mut_store(), &self.shared);
         self.shared.status.set_raft(&self.node.raft);
-        self.shared.status.set_alone(can_skip_read_index(&self.node, &self.shared));
+        self.shared.status.set_can_skip_read_index(can_skip_read_index(&self.node, &self.shared));
         Ok(())
     }
 
@@ -58,7 +58,7 @@ impl Core {
     }
 
     fn process_ready(&mut self, mut ready: Ready) -> Result<()> {
-        // 1. Take the `Ready` apart.
+        // 1. Take the messages and entries from the `Ready`.
         let number = ready.number();
         self.durability.on_ready(number);
         if let Some(soft_state) = ready.ss() {
@@ -113,7 +113,7 @@ impl Core {
             let write = Write::Append { number, entries, hard_state };
             if let Some(metadata) = snapshot {
                 // A `Ready` with a snapshot has no committed entries.
-                self.install_snapshot(Mark { index: metadata.index, term: metadata.term }, number)?;
+                self.install_snapshot(EntryId { index: metadata.index, term: metadata.term }, number)?;
                 self.write_wal(write);
                 return Ok(());
             }
@@ -151,7 +151,7 @@ impl Core {
         self.node.on_persist_ready(self.durability.last_durable());
         let log = &self.node.raft.raft_log;
         let applied_and_durable = log.applied.min(log.persisted);
-        self.node.mut_store().settle(applied_and_durable);
+        self.node.mut_store().set_applied_and_durable(applied_and_durable);
         if let Some(snapshot_index) = self.snapshots.on_wal_synced(number) {
             self.node.advance_apply_to(snapshot_index);
         }
@@ -169,15 +169,15 @@ impl Core {
     pub(super) fn apply(&mut self, entries: Vec<Entry>) -> Result<()> {
         let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
         let began_ms = self.shared.lessor.now_ms();
-        let batch =
-            Applier::new(&mut self.node, &self.shared, &mut self.proposals, &mut self.effects).apply(entries)?;
+        let Core { node, shared, proposals, effects, .. } = self;
+        let batch = Applier { node, shared, proposals, effects }.apply(entries)?;
         self.checkpoints.set_unsaved(batch.unsaved);
         let first_needed = self.followers.first_needed_index(&self.node.raft, &self.clock);
         if let Some(term) = batch.new_term {
             self.proposals.retry_before(term);
         }
         if self.shared.lessor.now_ms() - began_ms > SLOW_APPLY_MS {
-            self.shared.gauges.slow_applies.inc();
+            self.shared.metrics.slow_applies.inc();
         }
         let durable = self.node.raft.raft_log.persisted;
         with_persisted(&mut self.node, durable.max(last), |node| node.advance_apply_to(last));
@@ -192,38 +192,38 @@ impl Core {
     }
 
     /// Replaces the state with the received snapshot and starts to save it as a checkpoint.
-    fn install_snapshot(&mut self, mark: Mark, number: u64) -> Result<()> {
-        let state = self.snapshots.begin(mark, number)?;
+    fn install_snapshot(&mut self, entry_id: EntryId, number: u64) -> Result<()> {
+        let state = self.snapshots.begin(entry_id, number)?;
         let head = Head { installed: true, ..state.head() };
         let (written, written_bytes) = (state.kv.snapshot(), state.kv.size_bytes());
         let changes = mvcc::Unsaved { written, written_bytes, ..mvcc::Unsaved::default() };
         let revision = state.kv.revision();
-        tracing::info!(index = mark.index, revision, "installing a snapshot from the leader");
+        tracing::info!(index = entry_id.index, revision, "installing a snapshot from the leader");
         self.effects.members = Some(state.member_list());
         let replaced = {
             let mut current = self.shared.state.write();
-            self.shared.authenticator.adopt(&state.auth);
+            self.shared.authenticator.reset_to(&state.auth);
             std::mem::replace(&mut *current, *state)
         };
-        self.effects.deliveries.push(Delivery::Jumped { revision });
+        self.effects.deliveries.push(Delivery::SnapshotInstalled { revision });
         // The snapshot may or may not include these proposals, so they cannot be retried.
-        self.proposals.refuse_in_flight(Refusal::TimedOut);
+        self.proposals.refuse_in_flight(RequestError::TimedOut);
         self.checkpoints.begin_for_snapshot(head.applied_index);
-        self.shared.gauges.installing.store(1, Ordering::Relaxed);
-        self.effects.jobs.push(Job { head, changes, whole: true, replaced: Some(Box::new(replaced)) });
+        self.shared.metrics.snapshots_installing.store(1, Ordering::Relaxed);
+        self.effects.jobs.push(CheckpointJob { head, changes, is_full: true, replaced: Some(Box::new(replaced)) });
         Ok(())
     }
 
     /// Called when a checkpoint is durable. Only now may the WAL drop the entries that it covers.
-    pub(super) fn on_checkpoint_saved(&mut self, saved: Mark) {
+    pub(super) fn on_checkpoint_saved(&mut self, saved: EntryId) {
         self.checkpoints.on_saved();
-        let Some(WalReset { mark, number, writes }) = self.snapshots.on_checkpoint_saved() else {
-            self.effects.writes.push(Write::Cut(saved));
+        let Some(WalReset { entry_id, number, writes }) = self.snapshots.on_checkpoint_saved() else {
+            self.effects.writes.push(Write::Truncate(saved));
             return;
         };
-        self.shared.gauges.installing.store(0, Ordering::Relaxed);
+        self.shared.metrics.snapshots_installing.store(0, Ordering::Relaxed);
         self.checkpoints.on_wal_reset(number);
-        self.effects.writes.push(Write::Jump(mark));
+        self.effects.writes.push(Write::Reset(entry_id));
         writes.into_iter().for_each(|write| self.write_wal(write));
     }
 
@@ -242,7 +242,7 @@ impl Core {
         }
         self.shared.lessor.demote();
         self.effects.snapshots.clear();
-        self.effects.deposed = true;
+        self.effects.lost_leadership = true;
         if is_new_leader {
             self.reads.on_leader_changed();
         }
@@ -268,14 +268,14 @@ fn send(node: &mut RawNode<LogView>, effects: &mut Effects, messages: Vec<Messag
             continue;
         }
         match node.store().captured() {
-            Some(captured) => effects.snapshots.push(Outgoing { captured, message }),
+            Some(captured) => effects.snapshots.push(OutgoingSnapshot { captured, message }),
             None => node.report_snapshot(message.to, raft::SnapshotStatus::Failure),
         }
     }
 }
 
 /// Captures the state if Raft requested a snapshot for a follower and none was available. Raft retries the request.
-fn capture_snapshot_if_wanted(log: &mut LogView, shared: &Shared) {
+fn capture_snapshot_if_wanted(log: &mut LogView, shared: &SharedState) {
     if log.wants_snapshot() {
         let state = shared.state.read();
         log.set_captured(CapturedState { head: state.head(), records: state.kv.snapshot() });
@@ -285,7 +285,7 @@ fn capture_snapshot_if_wanted(log: &mut LogView, shared: &Shared) {
 /// Whether the state includes every acknowledged write, so that reads need no ReadIndex request. That holds for a sole
 /// member that leads, has applied an entry of its own term (and so all earlier writes), and has applied everything
 /// committed (which a removed member may have acknowledged). It turns false before any message goes to a new member.
-fn can_skip_read_index(node: &RawNode<LogView>, shared: &Shared) -> bool {
+fn can_skip_read_index(node: &RawNode<LogView>, shared: &SharedState) -> bool {
     let raft = &node.raft;
     let applied = shared.state.read().applied;
     let leads = raft.state == StateRole::Leader && applied.term == raft.term;

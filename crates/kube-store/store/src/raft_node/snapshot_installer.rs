@@ -11,17 +11,17 @@
 
 use anyhow::{Context, Result};
 use raft::prelude::{Message, Snapshot};
-use raftlog::Mark;
+use raftlog::EntryId;
 use tokio::sync::OwnedMutexGuard;
 
 use super::effects::Write;
 use super::input::ReceivedSnapshot;
-use crate::state::{Applied, State};
+use crate::state::State;
 
 /// The WAL work that waits until the checkpoint of a snapshot is durable.
 pub struct WalReset {
     /// The last entry in the snapshot.
-    pub mark: Mark,
+    pub entry_id: EntryId,
     /// The `Ready` that contained the snapshot.
     pub number: u64,
     /// The writes of that `Ready` and of later ones.
@@ -31,8 +31,8 @@ pub struct WalReset {
 #[derive(Default)]
 pub struct SnapshotInstaller {
     postponed: Option<(Message, ReceivedSnapshot)>,
-    accepted: Option<(Mark, ReceivedSnapshot)>,
-    /// With the guard from [`ReceivedSnapshot::receive_lock`].
+    accepted: Option<(EntryId, ReceivedSnapshot)>,
+    /// The snapshot that is being saved as a checkpoint, with its [`ReceivedSnapshot::receive_lock`].
     saving: Option<(WalReset, Option<OwnedMutexGuard<()>>)>,
     /// The `Ready` number and log index of a snapshot that is in the state but not yet reported to Raft as applied.
     unreported: Option<(u64, u64)>,
@@ -49,20 +49,20 @@ impl SnapshotInstaller {
 
     /// Keeps the data if it belongs to the snapshot that Raft wants. Successive leaders may each have sent one.
     pub fn accept_if_wanted(&mut self, arrived: ReceivedSnapshot, wanted: Option<&Snapshot>) {
-        let mark = Mark::from(arrived.state.applied);
+        let entry_id = arrived.state.applied;
         let wanted = wanted.and_then(|snapshot| snapshot.metadata.as_ref());
-        if wanted.is_some_and(|wanted| (wanted.index, wanted.term) == (mark.index, mark.term)) {
-            self.accepted = Some((mark, arrived));
+        if wanted.is_some_and(|wanted| (wanted.index, wanted.term) == (entry_id.index, entry_id.term)) {
+            self.accepted = Some((entry_id, arrived));
         }
     }
 
-    /// Starts to install the snapshot at `mark` from `Ready` `number`, and returns its state.
-    pub fn begin(&mut self, mark: Mark, number: u64) -> Result<Box<State>> {
-        let accepted = self.accepted.take().filter(|(accepted, _)| *accepted == mark);
+    /// Starts to install the snapshot at `entry_id` from `Ready` `number`, and returns its state.
+    pub fn begin(&mut self, entry_id: EntryId, number: u64) -> Result<Box<State>> {
+        let accepted = self.accepted.take().filter(|(accepted, _)| *accepted == entry_id);
         let (_, ReceivedSnapshot { state, receive_lock }) =
             accepted.context("Raft accepted a snapshot whose data was not received")?;
-        self.saving = Some((WalReset { mark, number, writes: Vec::new() }, receive_lock));
-        self.unreported = Some((number, mark.index));
+        self.saving = Some((WalReset { entry_id, number, writes: Vec::new() }, receive_lock));
+        self.unreported = Some((number, entry_id.index));
         Ok(state)
     }
 
@@ -76,7 +76,7 @@ impl SnapshotInstaller {
     /// Called when a checkpoint is durable. If it was a snapshot's, allows the next snapshot to be received and returns
     /// the WAL work that waited.
     pub fn on_checkpoint_saved(&mut self) -> Option<WalReset> {
-        self.saving.take().map(|(reset, _turn)| reset)
+        self.saving.take().map(|(reset, _receive_lock)| reset)
     }
 
     /// Returns the index to report to Raft as applied, if this sync completes an installation.
@@ -100,12 +100,6 @@ impl SnapshotInstaller {
     }
 }
 
-impl From<Applied> for Mark {
-    fn from(applied: Applied) -> Mark {
-        Mark { index: applied.index, term: applied.term }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -115,14 +109,14 @@ mod tests {
 
     use super::*;
 
-    const MARK: Mark = Mark { index: 60, term: 2 };
+    const ENTRY_ID: EntryId = EntryId { index: 60, term: 2 };
 
     fn arrived() -> ReceivedSnapshot {
-        State { applied: Applied { index: MARK.index, term: MARK.term }, ..State::default() }.into()
+        State { applied: ENTRY_ID, ..State::default() }.into()
     }
 
     fn wanted(index: u64) -> Snapshot {
-        let metadata = SnapshotMetadata { index, term: MARK.term, conf_state: None };
+        let metadata = SnapshotMetadata { index, term: ENTRY_ID.term, conf_state: None };
         Snapshot { metadata: Some(metadata), ..Snapshot::default() }
     }
 
@@ -134,8 +128,8 @@ mod tests {
     fn the_wal_waits_for_the_checkpoint_and_raft_waits_for_the_wal() {
         let (mut snapshots, receiving) = (SnapshotInstaller::default(), Arc::new(Mutex::new(())));
         let receive_lock = receiving.clone().try_lock_owned().ok();
-        snapshots.accept_if_wanted(ReceivedSnapshot { receive_lock, ..arrived() }, Some(&wanted(MARK.index)));
-        snapshots.begin(MARK, 5).expect("accepted");
+        snapshots.accept_if_wanted(ReceivedSnapshot { receive_lock, ..arrived() }, Some(&wanted(ENTRY_ID.index)));
+        snapshots.begin(ENTRY_ID, 5).expect("accepted");
         assert!(snapshots.buffer_if_saving(append(5)).is_none() && snapshots.buffer_if_saving(append(6)).is_none());
         assert!(snapshots.blocks_appends() && receiving.try_lock().is_err());
 
@@ -144,14 +138,14 @@ mod tests {
         assert!(snapshots.buffer_if_saving(append(7)).is_some() && receiving.try_lock().is_ok());
 
         assert_eq!((snapshots.on_wal_synced(4), snapshots.is_unreported()), (None, true));
-        assert_eq!((snapshots.on_wal_synced(5), snapshots.is_unreported()), (Some(MARK.index), false));
+        assert_eq!((snapshots.on_wal_synced(5), snapshots.is_unreported()), (Some(ENTRY_ID.index), false));
     }
 
     #[test]
     fn a_snapshot_that_raft_does_not_want_is_discarded() {
         let mut snapshots = SnapshotInstaller::default();
         snapshots.accept_if_wanted(arrived(), None);
-        snapshots.accept_if_wanted(arrived(), Some(&wanted(MARK.index + 1)));
-        assert!(snapshots.begin(MARK, 1).is_err());
+        snapshots.accept_if_wanted(arrived(), Some(&wanted(ENTRY_ID.index + 1)));
+        assert!(snapshots.begin(ENTRY_ID, 1).is_err());
     }
 }

@@ -15,13 +15,14 @@ use super::effects::{Delivery, Effects, Write};
 use super::fixtures::{proposal, proposal_in, put_of};
 use super::input::Input;
 use crate::authenticator::Authenticator;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::ConfChange;
 use crate::pb::kvraft::command::Op;
-use crate::shared::Shared;
-use crate::state::{Applied, State};
+use crate::shared::SharedState;
+use crate::state::State;
 use crate::token;
+use raftlog::EntryId;
 
 mod apply_before_sync;
 mod shutdown;
@@ -42,7 +43,7 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
     let mut state = State::default();
     state.conf.voters = voters;
     let tokens = token::Config::parse("simple", std::time::Duration::from_secs(1)).expect("etcd's default");
-    let shared = Arc::new(Shared::new(1, state, Authenticator::new(tokens, 4)));
+    let shared = Arc::new(SharedState::new(1, state, Authenticator::new(tokens, 4)));
     let config = Config {
         member_id: 1,
         snapshot_count,
@@ -51,7 +52,7 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
         max_unsaved_bytes: 1 << 20,
         max_waiting_bytes: 1 << 20,
         max_applied_bytes,
-        kept: Retention::of(100),
+        retention: Retention::of(100),
     };
     Core::new(config, shared, raftlog::Recovered::default(), 1).expect("nothing is there")
 }
@@ -109,7 +110,7 @@ fn a_proposal_bound_to_a_past_term_is_rejected() {
         core.take(Input::Propose(proposal)).expect("taken");
         core.drive().expect("proposed");
         let answer = answered.try_recv();
-        assert_eq!(matches!(answer, Ok(Err(Refusal::NotLeader))), refused, "bound to term {bound_to}");
+        assert_eq!(matches!(answer, Ok(Err(RequestError::NotLeader))), refused, "bound to term {bound_to}");
     }
     assert_eq!(core.proposals.in_flight(), 1);
 }
@@ -191,7 +192,7 @@ fn heartbeats_are_answered_during_a_snapshot_install() {
     const INDEX: u64 = 60;
     let mut core = member(vec![1, 2, 3], 1_000);
     let conf = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
-    let state = State { conf: conf.clone(), applied: Applied { index: INDEX, term: 2 }, ..State::default() };
+    let state = State { conf: conf.clone(), applied: EntryId { index: INDEX, term: 2 }, ..State::default() };
     let metadata = Some(SnapshotMetadata { conf_state: Some(conf), index: INDEX, term: 2 });
     let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
     let mut message = Message { from: 2, to: 1, term: 2, snapshot, ..Message::default() };
@@ -206,9 +207,9 @@ fn heartbeats_are_answered_during_a_snapshot_install() {
     // A new term is written after the snapshot.
     hear(&mut core, MessageType::MsgHeartbeat, 3, 0);
     assert_eq!((core.effects.writes.len(), said(&core, MessageType::MsgAppendResponse)), (0, 0));
-    core.take(Input::Checkpointed(raftlog::Mark { index: INDEX, term: 2 })).expect("taken");
+    core.take(Input::Checkpointed(raftlog::EntryId { index: INDEX, term: 2 })).expect("taken");
     core.drive().expect("goes on");
-    assert!(matches!(core.effects.writes[..], [Write::Jump(_), Write::Append { .. }, Write::Append { .. }]));
+    assert!(matches!(core.effects.writes[..], [Write::Reset(_), Write::Append { .. }, Write::Append { .. }]));
     persist(&mut core);
     assert_eq!(core.node.raft.raft_log.applied, INDEX);
 }
@@ -231,9 +232,9 @@ fn elected() -> Core {
 #[test]
 fn entries_are_kept_for_recently_active_followers() {
     let mut core = elected();
-    let lacked = |core: &Core| core.followers.first_needed_index(&core.node.raft, &core.clock);
+    let for_active_followers = |core: &Core| core.followers.first_needed_index(&core.node.raft, &core.clock);
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
-    assert_eq!(lacked(&core), 1, "the third has said nothing yet, and may");
+    assert_eq!(for_active_followers(&core), 1, "the third has said nothing yet, and may");
     let heard_by_member_2 = |core: &mut Core, ticks: u64| {
         for _ in 0..ticks {
             hear(core, MessageType::MsgHeartbeatResponse, 1, 0);
@@ -241,14 +242,14 @@ fn entries_are_kept_for_recently_active_followers() {
         }
     };
     heard_by_member_2(&mut core, 100);
-    assert_eq!(lacked(&core), 1, "the third is away, not for long");
+    assert_eq!(for_active_followers(&core), 1, "the third is away, not for long");
     heard_by_member_2(&mut core, 150);
-    assert_eq!(lacked(&core), 2, "it has been away for long");
+    assert_eq!(for_active_followers(&core), 2, "it has been away for long");
     let third = core.node.raft.mut_prs().get_mut(3).expect("a member");
     third.become_snapshot(1);
-    assert_eq!(lacked(&core), 2, "what is behind a snapshot on its way");
+    assert_eq!(for_active_followers(&core), 2, "what is behind a snapshot on its way");
     core.node.raft.become_follower(2, 2);
-    assert_eq!(lacked(&core), u64::MAX, "nobody asks a follower");
+    assert_eq!(for_active_followers(&core), u64::MAX, "nobody asks a follower");
 }
 
 /// Delivers committed entries, starting at index 1, from the leader of term 1 to member 1.
@@ -294,7 +295,7 @@ fn a_forwarded_command_is_for_the_leader_of_its_term() {
 
 /// Otherwise it would keep committing through its followers, and hold every entry in memory.
 #[test]
-fn a_leader_whose_disk_hangs_lets_another_lead() {
+fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let mut core = elected();
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
     let (command, _answered) = proposal(Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
@@ -323,7 +324,7 @@ fn a_member_that_lost_acknowledged_entries_stops() {
 
 /// Raft compares only entries after the commit index.
 #[test]
-fn a_member_whose_past_is_not_the_leaders_ends() {
+fn a_member_with_conflicting_committed_entries_stops() {
     let check = |index: u64, terms: &[u64], goes_on: bool| {
         let mut core = member(vec![1, 2, 3], 1_000);
         committed(&mut core, &[EntryType::EntryNormal; 3]);
@@ -363,12 +364,12 @@ fn a_leader_takes_no_more_than_its_checkpoints_keep_up_with() {
     assert_eq!(revision(&core), 7);
     let waits = put(&mut core);
     drop(put(&mut core));
-    assert_eq!((revision(&core), core.shared.status.is_held()), (7, true), "two more may wait");
+    assert_eq!((revision(&core), core.shared.status.are_writes_paused()), (7, true), "two more may wait");
     let index = core.effects.jobs[0].head.applied_index;
-    core.take(Input::Checkpointed(raftlog::Mark { index, term: 1 })).expect("taken");
+    core.take(Input::Checkpointed(raftlog::EntryId { index, term: 1 })).expect("taken");
     core.drive().expect("goes on");
     persist(&mut core);
-    assert_eq!((revision(&core), core.shared.status.is_held()), (8, false), "nobody waits for the last");
+    assert_eq!((revision(&core), core.shared.status.are_writes_paused()), (8, false), "nobody waits for the last");
     drop((first, second, waits));
 }
 
@@ -387,7 +388,7 @@ fn a_leader_takes_no_more_than_a_quorum_writes() {
     };
     let mut taken = [put(&mut core), put(&mut core)];
     assert!(taken.iter_mut().all(|answer| answer.try_recv().is_err()), "they wait for the others");
-    assert!(matches!(put(&mut core).try_recv(), Ok(Err(Refusal::TooManyRequests))));
+    assert!(matches!(put(&mut core).try_recv(), Ok(Err(RequestError::TooManyRequests))));
     let mut forwarded = Message { from: 3, to: 1, term: 1, entries: vec![Entry::default()], ..Message::default() };
     forwarded.set_msg_type(MessageType::MsgPropose);
     core.take(Input::Messages(vec![forwarded])).expect("taken");
@@ -422,7 +423,7 @@ fn a_deposed_leader_stops_sending_snapshots() {
     let mut core = leader(100);
     core.effects = Effects::default();
     hear(&mut core, MessageType::MsgHeartbeat, 9, 0);
-    assert!(core.effects.deposed);
+    assert!(core.effects.lost_leadership);
 }
 
 /// Otherwise the proposal would stay in flight, and keep the member from shutting down.
@@ -468,7 +469,7 @@ fn a_proposal_lost_with_its_leader_is_proposed_again() {
             core.take(Input::Propose(proposal)).expect("taken");
         }
         core.drive().expect("forwards");
-        assert!(matches!(ended.try_recv(), Ok(Err(Refusal::NotLeader))), "it does not lead");
+        assert!(matches!(ended.try_recv(), Ok(Err(RequestError::NotLeader))), "it does not lead");
         let sent = forwarded(&mut core);
         assert_eq!(sent.iter().map(|(to, term, _)| (*to, *term)).collect::<Vec<_>>(), [(2, 1)]);
         another_leads(&mut core, Vec::new());
@@ -509,11 +510,11 @@ fn a_write_waits_for_a_leader_but_not_for_long() {
     }
     core.tick();
     core.drive().expect("goes on");
-    assert!(matches!(answered.try_recv(), Ok(Err(Refusal::NoLeader))));
+    assert!(matches!(answered.try_recv(), Ok(Err(RequestError::NoLeader))));
     let (put, mut answered) = proposal(put_of("b"));
     core.take(Input::Propose(put)).expect("taken");
     core.drive().expect("goes on");
-    assert!(matches!(answered.try_recv(), Ok(Err(Refusal::NoLeader))), "nobody has led for long");
+    assert!(matches!(answered.try_recv(), Ok(Err(RequestError::NoLeader))), "nobody has led for long");
     let term = core.node.raft.term;
     hear(&mut core, MessageType::MsgHeartbeat, term, 0);
     core.tick();
@@ -525,7 +526,7 @@ fn a_write_waits_for_a_leader_but_not_for_long() {
 }
 
 #[test]
-fn writes_wait_while_the_lead_is_handed_over() {
+fn writes_wait_during_a_leadership_transfer() {
     let mut core = elected();
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
     core.take(Input::TransferLeader(2)).expect("taken");

@@ -47,7 +47,7 @@ impl RaftThread {
     pub(super) fn begin(self, node: Node, inputs: UnboundedSender<Input>, others: Vec<JoinHandle<()>>) -> Threads {
         // If the thread has exited, every request to the node fails.
         let _ = self.node.send(node);
-        Threads { inputs, others, raft: Closing { closed: self.closed, thread: self.thread } }
+        Threads { inputs, others, raft: StoppedRaftThread { closed: self.closed, thread: self.thread } }
     }
 }
 
@@ -56,18 +56,17 @@ pub(super) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<
     spawned.with_context(|| format!("cannot start the {name} thread"))
 }
 
-/// The node's threads, to be stopped and waited for.
 pub struct Threads {
     inputs: UnboundedSender<Input>,
     /// The log and checkpoint threads, which exit when the node does.
     others: Vec<JoinHandle<()>>,
-    raft: Closing,
+    raft: StoppedRaftThread,
 }
 
 impl Threads {
     /// Blocks until the node has answered the requests in flight, written a last checkpoint and ended. Peers are served
-    /// until the result is closed.
-    pub fn stop(self) -> Closing {
+    /// until [`StoppedRaftThread::close`] is called.
+    pub fn stop(self) -> StoppedRaftThread {
         // This fails only if the node has already stopped.
         let _ = self.inputs.send(Input::Stop);
         drop(self.inputs);
@@ -77,12 +76,12 @@ impl Threads {
 }
 
 /// The Raft thread after its node has ended.
-pub struct Closing {
+pub struct StoppedRaftThread {
     closed: CancellationToken,
     thread: JoinHandle<()>,
 }
 
-impl Closing {
+impl StoppedRaftThread {
     /// Stops the thread, and briefly blocks until it has exited.
     pub fn close(self) {
         self.closed.cancel();

@@ -3,9 +3,9 @@
 use tonic::{Request, Response, Status};
 
 use super::Context;
-use super::access::Credentials;
-use crate::auth::{Effect, Error, Guard, Principal};
-use crate::error::Refusal;
+use super::authentication::Credentials;
+use crate::auth::{Effect, Error, PermissionChecker, Principal};
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, auth_change::Change, command::Op as Command};
 use crate::state::{Outcome, State};
@@ -21,10 +21,10 @@ type Header = Option<pb::ResponseHeader>;
 impl Auth {
     /// Proposes an auth change and waits for it to be applied.
     async fn change<T>(&self, r: Request<T>, change: impl FnOnce(T) -> Change) -> Result<Header, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         let change = kvraft::AuthChange { change: Some(change(r)) };
         match self.0.propose(principal, Command::Auth(change)).await? {
-            Outcome::Auth(_) => Ok(self.0.shared.header_now()),
+            Outcome::Auth(_) => Ok(self.0.shared.current_header()),
             _ => unreachable!("unexpected result type for a change of the users or roles"),
         }
     }
@@ -33,64 +33,25 @@ impl Auth {
     async fn read<T, A>(
         &self,
         r: Request<T>,
-        permitted: impl FnOnce(Guard<'_>, &T) -> Result<(), Error>,
+        permitted: impl FnOnce(PermissionChecker<'_>, &T) -> Result<(), Error>,
         read: impl FnOnce(&State, &T, Header) -> Result<A, Error>,
-    ) -> Result<A, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+    ) -> Result<Response<A>, Status> {
+        let (principal, r) = self.0.authenticate(r).await?;
         self.0.read_index().await?;
         let state = self.0.shared.state.read();
         permitted(state.auth.guard(&principal), &r)?;
         let header = Some(self.0.shared.header(state.kv.revision()));
-        Ok(read(&state, &r, header)?)
-    }
-
-    async fn authenticate(&self, r: pb::AuthenticateRequest) -> Result<pb::AuthenticateResponse, Status> {
-        self.0.read_index().await?;
-        for _ in 0..MAX_ATTEMPTS {
-            let (hash, revision) = {
-                let state = self.0.shared.state.read();
-                (state.auth.password_hash(&r.name)?, state.auth.revision())
-            };
-            self.0.shared.authenticator.verify(r.password.clone(), hash).await?;
-            let token = match &self.0.shared.authenticator.tokens {
-                Tokens::Jwt(jwt) => jwt.assign(&r.name, revision).map_err(|e| Status::unknown(format!("auth: {e}")))?,
-                Tokens::Simple(_) => match self.assign(&r.name, revision).await {
-                    Err(Refusal::Auth(Error::OldRevision)) => continue,
-                    assigned => assigned?,
-                },
-            };
-            return Ok(pb::AuthenticateResponse { header: self.0.shared.header_now(), token });
-        }
-        Err(Error::OldRevision.into())
+        Ok(Response::new(read(&state, &r, header)?))
     }
 
     /// Issues a token that every member accepts, for a password that was verified at the auth `revision`.
-    async fn assign(&self, user: &str, revision: u64) -> Result<String, Refusal> {
-        let authenticate = kvraft::Authenticate { user: user.to_owned(), token: Simple::draw(), revision };
+    async fn assign(&self, user: &str, revision: u64) -> Result<String, RequestError> {
+        let authenticate = kvraft::Authenticate { user: user.to_owned(), token: Simple::random_part(), revision };
         let change = kvraft::AuthChange { change: Some(Change::Authenticate(authenticate)) };
         match self.0.propose(Principal::Anonymous, Command::Auth(change)).await? {
             Outcome::Auth(Effect::Assigned { token, .. }) => Ok(token),
             _ => unreachable!("to authenticate assigns a token"),
         }
-    }
-
-    async fn user_add(&self, mut r: Request<pb::AuthUserAddRequest>) -> Result<Header, Status> {
-        if r.get_ref().name.is_empty() {
-            return Err(Error::UserEmpty.into());
-        }
-        let password = std::mem::take(&mut r.get_mut().password);
-        let no_password = r.get_ref().options.is_some_and(|options| options.no_password);
-        let hashed = if no_password { String::new() } else { self.hash(&r, password).await? };
-        r.get_mut().hashed_password = hashed;
-        self.change(r, Change::UserAdd).await
-    }
-
-    /// An empty password is stored as a hash that no password matches.
-    async fn user_change_password(&self, mut r: Request<pb::AuthUserChangePasswordRequest>) -> Result<Header, Status> {
-        let password = std::mem::take(&mut r.get_mut().password);
-        let hashed = if password.is_empty() { String::new() } else { self.hash(&r, password).await? };
-        r.get_mut().hashed_password = hashed;
-        self.change(r, Change::UserChangePassword).await
     }
 
     /// Hashes a password only for an authorized request, so that other clients cannot keep the CPUs busy.
@@ -108,7 +69,24 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-        self.authenticate(r.into_inner()).await.map(Response::new)
+        let r = r.into_inner();
+        self.0.read_index().await?;
+        for _ in 0..MAX_ATTEMPTS {
+            let (hash, revision) = {
+                let state = self.0.shared.state.read();
+                (state.auth.password_hash(&r.name)?, state.auth.revision())
+            };
+            self.0.shared.authenticator.verify(r.password.clone(), hash).await?;
+            let token = match &self.0.shared.authenticator.tokens {
+                Tokens::Jwt(jwt) => jwt.assign(&r.name, revision).map_err(|e| Status::unknown(format!("auth: {e}")))?,
+                Tokens::Simple(_) => match self.assign(&r.name, revision).await {
+                    Err(RequestError::Auth(Error::OldRevision)) => continue,
+                    assigned => assigned?,
+                },
+            };
+            return Ok(Response::new(pb::AuthenticateResponse { header: self.0.shared.current_header(), token }));
+        }
+        Err(Error::OldRevision.into())
     }
 
     async fn auth_enable(&self, r: Request<pb::AuthEnableRequest>) -> Result<Response<pb::AuthEnableResponse>, Status> {
@@ -124,8 +102,17 @@ impl pb::auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
-    async fn user_add(&self, r: Request<pb::AuthUserAddRequest>) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        let header = self.user_add(r).await?;
+    async fn user_add(
+        &self,
+        mut r: Request<pb::AuthUserAddRequest>,
+    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
+        if r.get_ref().name.is_empty() {
+            return Err(Error::UserEmpty.into());
+        }
+        let password = std::mem::take(&mut r.get_mut().password);
+        let no_password = r.get_ref().options.is_some_and(|options| options.no_password);
+        r.get_mut().hashed_password = if no_password { String::new() } else { self.hash(&r, password).await? };
+        let header = self.change(r, Change::UserAdd).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
@@ -137,11 +124,14 @@ impl pb::auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
+    /// An empty password is stored as a hash that no password matches.
     async fn user_change_password(
         &self,
-        r: Request<pb::AuthUserChangePasswordRequest>,
+        mut r: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        let header = self.user_change_password(r).await?;
+        let password = std::mem::take(&mut r.get_mut().password);
+        r.get_mut().hashed_password = if password.is_empty() { String::new() } else { self.hash(&r, password).await? };
+        let header = self.change(r, Change::UserChangePassword).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
@@ -191,66 +181,56 @@ impl pb::auth_server::Auth for Auth {
     }
 
     async fn auth_status(&self, r: Request<pb::AuthStatusRequest>) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        let answer = self
-            .read(
-                r,
-                |guard, _| guard.admin(),
-                |state, _, header| {
-                    let (enabled, auth_revision) = (state.auth.enabled(), state.auth.revision());
-                    Ok(pb::AuthStatusResponse { header, enabled, auth_revision })
-                },
-            )
-            .await;
-        answer.map(Response::new)
+        self.read(
+            r,
+            |guard, _| guard.admin(),
+            |state, _, header| {
+                let (enabled, auth_revision) = (state.auth.enabled(), state.auth.revision());
+                Ok(pb::AuthStatusResponse { header, enabled, auth_revision })
+            },
+        )
+        .await
     }
 
     async fn user_get(&self, r: Request<pb::AuthUserGetRequest>) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-        let answer = self
-            .read(
-                r,
-                |guard, r| guard.user_get(&r.name),
-                |state, r, header| Ok(pb::AuthUserGetResponse { header, roles: state.auth.roles_of(&r.name)? }),
-            )
-            .await;
-        answer.map(Response::new)
+        self.read(
+            r,
+            |guard, r| guard.user_get(&r.name),
+            |state, r, header| Ok(pb::AuthUserGetResponse { header, roles: state.auth.roles_of(&r.name)? }),
+        )
+        .await
     }
 
     async fn user_list(
         &self,
         r: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        let answer = self
-            .read(
-                r,
-                |guard, _| guard.admin(),
-                |state, _, header| Ok(pb::AuthUserListResponse { header, users: state.auth.users() }),
-            )
-            .await;
-        answer.map(Response::new)
+        self.read(
+            r,
+            |guard, _| guard.admin(),
+            |state, _, header| Ok(pb::AuthUserListResponse { header, users: state.auth.users() }),
+        )
+        .await
     }
 
     async fn role_get(&self, r: Request<pb::AuthRoleGetRequest>) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-        let answer = self
-            .read(
-                r,
-                |guard, r| guard.role_get(&r.role),
-                |state, r, header| Ok(pb::AuthRoleGetResponse { header, perm: state.auth.permissions_of(&r.role)? }),
-            )
-            .await;
-        answer.map(Response::new)
+        self.read(
+            r,
+            |guard, r| guard.role_get(&r.role),
+            |state, r, header| Ok(pb::AuthRoleGetResponse { header, perm: state.auth.permissions_of(&r.role)? }),
+        )
+        .await
     }
 
     async fn role_list(
         &self,
         r: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        let answer = self
-            .read(
-                r,
-                |guard, _| guard.admin(),
-                |state, _, header| Ok(pb::AuthRoleListResponse { header, roles: state.auth.roles() }),
-            )
-            .await;
-        answer.map(Response::new)
+        self.read(
+            r,
+            |guard, _| guard.admin(),
+            |state, _, header| Ok(pb::AuthRoleListResponse { header, roles: state.auth.roles() }),
+        )
+        .await
     }
 }

@@ -9,7 +9,7 @@ use url::Url;
 use super::Context;
 use crate::auth::Principal;
 use crate::config::has_port;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::members;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
@@ -25,103 +25,55 @@ pub struct Cluster(pub Context);
 
 type Members = Vec<pb::Member>;
 
-impl Cluster {
-    async fn list(&self, r: Request<pb::MemberListRequest>) -> Result<pb::MemberListResponse, Status> {
-        // This needs no credentials, because etcdctl lists the members before it authenticates.
-        self.0.check_voter()?;
-        let r = r.into_inner();
-        if r.linearizable {
-            self.0.read_index().await?;
-        }
-        let members = self.0.shared.state.read().member_list();
-        Ok(pb::MemberListResponse { header: self.0.shared.header_now(), members })
-    }
-
-    async fn add(&self, r: Request<pb::MemberAddRequest>) -> Result<pb::MemberAddResponse, Status> {
-        let (principal, r) = self.0.admit_admin(r).await?;
-        let peer_ur_ls = peer_urls(&r.peer_ur_ls)?;
-        let nonce: u64 = rand::random();
-        let id = members::id(&[peer_ur_ls.concat().as_bytes(), &nonce.to_be_bytes()]);
-        let member = pb::Member { id, peer_ur_ls, is_learner: r.is_learner, ..pb::Member::default() };
-        let members = change(&self.0, principal, Kind::Add, member.clone()).await?;
-        Ok(pb::MemberAddResponse { header: self.0.shared.header_now(), member: Some(member), members })
-    }
-
-    async fn remove(&self, r: Request<pb::MemberRemoveRequest>) -> Result<pb::MemberRemoveResponse, Status> {
-        let (principal, r) = self.0.admit_admin(r).await?;
-        let member = pb::Member { id: r.id, ..pb::Member::default() };
-        let members = change(&self.0, principal, Kind::Remove, member).await?;
-        Ok(pb::MemberRemoveResponse { header: self.0.shared.header_now(), members })
-    }
-
-    async fn update(&self, r: Request<pb::MemberUpdateRequest>) -> Result<pb::MemberUpdateResponse, Status> {
-        let (principal, r) = self.0.admit_admin(r).await?;
-        if !self.0.shared.state.read().members.contains_key(&r.id) {
-            return Err(Refusal::MemberNotFound.into());
-        }
-        let member = pb::Member { id: r.id, peer_ur_ls: peer_urls(&r.peer_ur_ls)?, ..pb::Member::default() };
-        self.0.shared.state.read().check_member_update(&member)?;
-        let members = listed(self.0.propose(principal, Op::MemberUpdate(member)).await?);
-        Ok(pb::MemberUpdateResponse { header: self.0.shared.header_now(), members })
-    }
-
-    async fn promote(&self, r: Request<pb::MemberPromoteRequest>) -> Result<pb::MemberPromoteResponse, Status> {
-        let (principal, r) = self.0.admit_admin(r).await?;
-        let members = match self.0.leading_peer()? {
-            None => promote(&self.0, principal, r.id).await?,
-            Some(mut leader) => {
-                let promoted = tokio::time::timeout(self.0.node.request_timeout, leader.promote(r.id)).await;
-                promoted.map_err(|_| Refusal::TimedOut)??.members
-            }
-        };
-        Ok(pb::MemberPromoteResponse { header: self.0.shared.header_now(), members })
-    }
-}
-
 /// Promotes a learner. Must run on the leader, which knows the learner's progress.
-pub async fn promote(context: &Context, principal: Principal, id: u64) -> Result<Members, Refusal> {
+pub async fn promote(context: &Context, principal: Principal, id: u64) -> Result<Members, RequestError> {
     let member = pb::Member { id, ..pb::Member::default() };
-    members::check(&context.shared.state.read(), &wanted(Kind::Promote, member.clone()))?;
-    let progress = context.node.progress(id).await?.ok_or(Refusal::LearnerNotReady)?;
+    members::check(&context.shared.state.read(), &member_change(Kind::Promote, member.clone()))?;
+    let progress = context.node.progress(id).await?.ok_or(RequestError::LearnerNotReady)?;
     if progress.matched.saturating_mul(10) < progress.leader.saturating_mul(READY_TENTHS) {
-        return Err(Refusal::LearnerNotReady);
+        return Err(RequestError::LearnerNotReady);
     }
     let promoted = change(context, principal, Kind::Promote, member).await?;
-    context.shared.gauges.promotions.inc();
+    context.shared.metrics.promotions.inc();
     Ok(promoted)
 }
 
-fn wanted(kind: Kind, member: pb::Member) -> MemberChange {
+fn member_change(kind: Kind, member: pb::Member) -> MemberChange {
     MemberChange { kind: kind.into(), member: Some(member), ..MemberChange::default() }
 }
 
 /// Proposes a membership change. While another one is pending, it is retried, and validated against the new membership
 /// each time.
-async fn change(context: &Context, principal: Principal, kind: Kind, member: pb::Member) -> Result<Members, Refusal> {
-    let wanted = wanted(kind, member);
-    let in_turn = async {
+async fn change(
+    context: &Context,
+    principal: Principal,
+    kind: Kind,
+    member: pb::Member,
+) -> Result<Members, RequestError> {
+    let wanted = member_change(kind, member);
+    let retrying = async {
         loop {
             match try_change(context, principal.clone(), wanted.clone()).await {
-                Err(Refusal::ConfChangePending) => tokio::time::sleep(RETRY_DELAY).await,
+                Err(RequestError::ConfChangePending) => tokio::time::sleep(RETRY_DELAY).await,
                 answer => return answer,
             }
         }
     };
-    tokio::time::timeout(context.node.request_timeout, in_turn).await.map_err(|_| Refusal::TimedOut)?
+    tokio::time::timeout(context.node.request_timeout, retrying).await.map_err(|_| RequestError::TimedOut)?
 }
 
-async fn try_change(context: &Context, principal: Principal, wanted: MemberChange) -> Result<Members, Refusal> {
+async fn try_change(context: &Context, principal: Principal, wanted: MemberChange) -> Result<Members, RequestError> {
     {
         let state = context.shared.state.read();
         members::check(&state, &wanted)?;
-        if context.limits.strict_reconfig_check {
+        if context.config.strict_reconfig_check {
             members::keeps_quorum(&state, &wanted)?;
         }
     }
-    if context.limits.strict_reconfig_check && !is_healthy(context, &wanted) {
-        return Err(Refusal::Unhealthy);
+    if context.config.strict_reconfig_check && !is_healthy(context, &wanted) {
+        return Err(RequestError::Unhealthy);
     }
-    Ok(listed(context.propose(principal, Op::MemberChange(wanted)).await?))
+    Ok(members_of(context.propose(principal, Op::MemberChange(wanted)).await?))
 }
 
 /// Returns false if adding or removing a voter while others are unreachable could lose the quorum. An unreachable
@@ -143,7 +95,7 @@ fn is_healthy(context: &Context, wanted: &MemberChange) -> bool {
     }
 }
 
-fn listed(outcome: Outcome) -> Members {
+fn members_of(outcome: Outcome) -> Members {
     match outcome {
         Outcome::Members(members) => members,
         _ => unreachable!("unexpected result type for a change of members"),
@@ -156,9 +108,9 @@ fn is_peer_url(url: &str) -> bool {
     Url::parse(url).is_ok_and(plain) && !url.ends_with('/') && has_port(url)
 }
 
-fn peer_urls(urls: &[String]) -> Result<Vec<String>, Refusal> {
+fn peer_urls(urls: &[String]) -> Result<Vec<String>, RequestError> {
     if urls.is_empty() || !urls.iter().all(|url| is_peer_url(url)) {
-        return Err(Refusal::BadMemberUrls);
+        return Err(RequestError::BadMemberUrls);
     }
     let mut urls = urls.to_vec();
     urls.sort();
@@ -168,32 +120,67 @@ fn peer_urls(urls: &[String]) -> Result<Vec<String>, Refusal> {
 #[tonic::async_trait]
 impl pb::cluster_server::Cluster for Cluster {
     async fn member_add(&self, r: Request<pb::MemberAddRequest>) -> Result<Response<pb::MemberAddResponse>, Status> {
-        self.add(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate_admin(r).await?;
+        let peer_ur_ls = peer_urls(&r.peer_ur_ls)?;
+        let nonce: u64 = rand::random();
+        let id = members::id(&[peer_ur_ls.concat().as_bytes(), &nonce.to_be_bytes()]);
+        let member = pb::Member { id, peer_ur_ls, is_learner: r.is_learner, ..pb::Member::default() };
+        let members = change(&self.0, principal, Kind::Add, member.clone()).await?;
+        Ok(Response::new(pb::MemberAddResponse {
+            header: self.0.shared.current_header(),
+            member: Some(member),
+            members,
+        }))
     }
 
     async fn member_remove(
         &self,
         r: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        self.remove(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate_admin(r).await?;
+        let member = pb::Member { id: r.id, ..pb::Member::default() };
+        let members = change(&self.0, principal, Kind::Remove, member).await?;
+        Ok(Response::new(pb::MemberRemoveResponse { header: self.0.shared.current_header(), members }))
     }
 
     async fn member_update(
         &self,
         r: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        self.update(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate_admin(r).await?;
+        if !self.0.shared.state.read().members.contains_key(&r.id) {
+            return Err(RequestError::MemberNotFound.into());
+        }
+        let member = pb::Member { id: r.id, peer_ur_ls: peer_urls(&r.peer_ur_ls)?, ..pb::Member::default() };
+        self.0.shared.state.read().check_member_update(&member)?;
+        let members = members_of(self.0.propose(principal, Op::MemberUpdate(member)).await?);
+        Ok(Response::new(pb::MemberUpdateResponse { header: self.0.shared.current_header(), members }))
     }
 
     async fn member_list(&self, r: Request<pb::MemberListRequest>) -> Result<Response<pb::MemberListResponse>, Status> {
-        self.list(r).await.map(Response::new)
+        // This needs no credentials, because etcdctl lists the members before it authenticates.
+        self.0.check_voter()?;
+        let r = r.into_inner();
+        if r.linearizable {
+            self.0.read_index().await?;
+        }
+        let members = self.0.shared.state.read().member_list();
+        Ok(Response::new(pb::MemberListResponse { header: self.0.shared.current_header(), members }))
     }
 
     async fn member_promote(
         &self,
         r: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        self.promote(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate_admin(r).await?;
+        let members = match self.0.leader_client()? {
+            None => promote(&self.0, principal, r.id).await?,
+            Some(mut leader) => {
+                let promoted = tokio::time::timeout(self.0.node.request_timeout, leader.promote(r.id)).await;
+                promoted.map_err(|_| RequestError::TimedOut)??.members
+            }
+        };
+        Ok(Response::new(pb::MemberPromoteResponse { header: self.0.shared.current_header(), members }))
     }
 }
 
@@ -220,6 +207,6 @@ mod tests {
         ] {
             check(url, false);
         }
-        assert_eq!(peer_urls(&[]), Err(Refusal::BadMemberUrls));
+        assert_eq!(peer_urls(&[]), Err(RequestError::BadMemberUrls));
     }
 }

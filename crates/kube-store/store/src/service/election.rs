@@ -1,8 +1,5 @@
 //! The Election service. The oldest candidate in the wait queue is the leader, and its key holds the proclaimed value.
 
-use std::pin::Pin;
-
-use futures::Stream;
 use mvcc::{Event, KeyRange, KeyValue};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -11,9 +8,9 @@ use tonic::{Request, Response, Status};
 use super::wait_queue::{InternalWatch, WaitQueue, to_etcd_status};
 use super::{Context, requires_leader};
 use crate::convert;
-use crate::error::Refusal;
-use crate::leader_watch;
-use crate::metrics::Counted;
+use crate::error::RequestError;
+use crate::leader_loss;
+use crate::metrics::CountedStream;
 use crate::pb::etcdserverpb::PutRequest;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::v3electionpb as pb;
@@ -24,20 +21,19 @@ const MAX_UNSENT: usize = 16;
 
 pub struct Election(pub Context);
 
-type Observed = Result<pb::LeaderResponse, Status>;
-type Observations = Pin<Box<dyn Stream<Item = Observed> + Send>>;
+type LeaderResult = Result<pb::LeaderResponse, Status>;
 
 impl Election {
     async fn campaign(&self, r: Request<pb::CampaignRequest>) -> Result<pb::CampaignResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         let queue = WaitQueue::new(&self.0, principal, &r.name);
         let waiter = queue.join(r.lease, r.value.clone()).await?;
-        if waiter.taken.as_ref().is_some_and(|taken| *taken != r.value) {
+        if waiter.existing_value.as_ref().is_some_and(|existing_value| *existing_value != r.value) {
             let proclaimed =
                 PutRequest { key: waiter.key.clone(), value: r.value, lease: waiter.lease, ..PutRequest::default() };
-            let changed = queue.change(&waiter.key, waiter.revision, Op::RequestPut(proclaimed)).await?;
+            let changed = queue.run_if_unchanged(&waiter.key, waiter.revision, Op::RequestPut(proclaimed)).await?;
             if !changed.succeeded {
-                return Err(Refusal::NotElected.into());
+                return Err(RequestError::NotElected.into());
             }
         }
         queue.wait_until_first(&waiter).await?;
@@ -46,36 +42,36 @@ impl Election {
     }
 
     async fn proclaim(&self, r: Request<pb::ProclaimRequest>) -> Result<pb::ProclaimResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
-        let leader = r.leader.ok_or(Refusal::NoLeaderKey)?;
-        let lease = self.0.session(&principal, leader.lease).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
+        let leader = r.leader.ok_or(RequestError::NoLeaderKey)?;
+        let lease = self.0.lease_or_grant(&principal, leader.lease).await?;
         let proclaimed = PutRequest { key: leader.key.clone(), value: r.value, lease, ..PutRequest::default() };
         let queue = WaitQueue::new(&self.0, principal, &leader.name);
-        let changed = queue.change(&leader.key, leader.rev, Op::RequestPut(proclaimed)).await?;
+        let changed = queue.run_if_unchanged(&leader.key, leader.rev, Op::RequestPut(proclaimed)).await?;
         if !changed.succeeded {
-            return Err(Refusal::NotElected.into());
+            return Err(RequestError::NotElected.into());
         }
         Ok(pb::ProclaimResponse { header: changed.header })
     }
 
     async fn leader(&self, r: Request<pb::LeaderRequest>) -> Result<pb::LeaderResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         let (first, revision) = WaitQueue::new(&self.0, principal, &r.name).first().await?;
-        let first = first.ok_or(Refusal::NobodyElected)?;
-        Ok(observed(&self.0, &first, revision))
+        let first = first.ok_or(RequestError::NobodyElected)?;
+        Ok(leader_response(&self.0, &first, revision))
     }
 
     async fn resign(&self, r: Request<pb::ResignRequest>) -> Result<pb::ResignResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
-        let leader = r.leader.ok_or(Refusal::NoLeaderKey)?;
+        let (principal, r) = self.0.authenticate(r).await?;
+        let leader = r.leader.ok_or(RequestError::NoLeaderKey)?;
         let left = WaitQueue::new(&self.0, principal, &leader.name).leave(&leader.key, leader.rev).await?;
         Ok(pb::ResignResponse { header: left.header })
     }
 
-    async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<ReceiverStream<Observed>, Status> {
+    async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<ReceiverStream<LeaderResult>, Status> {
         let requires_leader = requires_leader(r.metadata().as_ref());
-        let (principal, r) = self.0.admit(r).await?;
-        let (proclaimed, heard) = mpsc::channel(MAX_UNSENT);
+        let (principal, r) = self.0.authenticate(r).await?;
+        let (proclaimed, receiver) = mpsc::channel(MAX_UNSENT);
         let observer =
             Observer { context: self.0.clone(), queue: WaitQueue::new(&self.0, principal, &r.name), proclaimed };
         tokio::spawn(async move {
@@ -84,17 +80,17 @@ impl Election {
                 Err(error) = observer.run() => {
                     let _ = closed.send(Err(error)).await;
                 }
-                () = leader_watch::lost(&observer.context.shared, requires_leader) => {
-                    let _ = closed.send(Err(Refusal::NoLeader.into())).await;
+                () = leader_loss::wait(&observer.context.shared, requires_leader) => {
+                    let _ = closed.send(Err(RequestError::NoLeader.into())).await;
                 }
                 () = closed.closed() => {}
             }
         });
-        Ok(ReceiverStream::new(heard))
+        Ok(ReceiverStream::new(receiver))
     }
 }
 
-fn observed(context: &Context, kv: &KeyValue, revision: i64) -> pb::LeaderResponse {
+fn leader_response(context: &Context, kv: &KeyValue, revision: i64) -> pb::LeaderResponse {
     pb::LeaderResponse { header: Some(context.shared.header(revision)), kv: Some(convert::key_value(kv)) }
 }
 
@@ -102,7 +98,7 @@ fn observed(context: &Context, kv: &KeyValue, revision: i64) -> pb::LeaderRespon
 struct Observer {
     context: Context,
     queue: WaitQueue,
-    proclaimed: mpsc::Sender<Observed>,
+    proclaimed: mpsc::Sender<LeaderResult>,
 }
 
 impl Observer {
@@ -113,30 +109,30 @@ impl Observer {
                 (Some(leader), at) => (leader, at),
                 (None, at) => match self.first_after(at).await {
                     // The events in between were compacted, so look up the leader again.
-                    Err(Refusal::Compacted) => continue,
+                    Err(RequestError::Compacted) => continue,
                     found => found?,
                 },
             };
-            if !self.tell(&leader, at).await {
+            if !self.send_leader(&leader, at).await {
                 return Ok(());
             }
             match self.follow(&leader, at).await {
-                Ok(true) | Err(Refusal::Compacted) => {}
+                Ok(true) | Err(RequestError::Compacted) => {}
                 Ok(false) => return Ok(()),
                 Err(refusal) => return Err(refusal.into()),
             }
         }
     }
 
-    async fn tell(&self, leader: &KeyValue, at: i64) -> bool {
-        self.proclaimed.send(Ok(observed(&self.context, leader, at))).await.is_ok()
+    async fn send_leader(&self, leader: &KeyValue, at: i64) -> bool {
+        self.proclaimed.send(Ok(leader_response(&self.context, leader, at))).await.is_ok()
     }
 
     /// Waits for the first candidate after the revision `at`, at which there was none.
-    async fn first_after(&self, at: i64) -> Result<(std::sync::Arc<KeyValue>, i64), Refusal> {
-        let mut places = self.queue.follow(at + 1);
+    async fn first_after(&self, at: i64) -> Result<(std::sync::Arc<KeyValue>, i64), RequestError> {
+        let mut candidates = self.queue.follow(at + 1);
         loop {
-            if let Some(put) = places.next().await?.into_iter().find(|event| !event.is_delete()) {
+            if let Some(put) = candidates.next().await?.into_iter().find(|event| !event.is_delete()) {
                 let at = put.kv.mod_revision;
                 return Ok((put.kv, at));
             }
@@ -145,14 +141,14 @@ impl Observer {
 
     /// Sends the leader's proclamations after the revision `at`, until its key is deleted. Returns whether the client
     /// is still connected.
-    async fn follow(&self, leader: &KeyValue, at: i64) -> Result<bool, Refusal> {
-        let mut words = InternalWatch::new(&self.context, KeyRange::Single(leader.key.clone()), at + 1);
+    async fn follow(&self, leader: &KeyValue, at: i64) -> Result<bool, RequestError> {
+        let mut proclamations = InternalWatch::new(&self.context, KeyRange::Single(leader.key.clone()), at + 1);
         loop {
-            for Event { kv, .. } in words.next().await? {
+            for Event { kv, .. } in proclamations.next().await? {
                 if kv.is_tombstone() {
                     return Ok(true);
                 }
-                if !self.tell(&kv, kv.mod_revision).await {
+                if !self.send_leader(&kv, kv.mod_revision).await {
                     return Ok(false);
                 }
             }
@@ -162,7 +158,7 @@ impl Observer {
 
 #[tonic::async_trait]
 impl pb::election_server::Election for Election {
-    type ObserveStream = Counted<Observations>;
+    type ObserveStream = CountedStream<ReceiverStream<LeaderResult>>;
 
     async fn campaign(&self, r: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
         self.campaign(r).await.map(Response::new).map_err(to_etcd_status)
@@ -177,8 +173,8 @@ impl pb::election_server::Election for Election {
     }
 
     async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
-        let stream = self.observe(r).await.map(|stream| Box::pin(stream) as Observations);
-        self.0.answer_stream(SERVICE, "Observe", stream.map_err(to_etcd_status))
+        let stream = self.observe(r).await.map_err(to_etcd_status)?;
+        Ok(self.0.stream_response(SERVICE, "Observe", stream))
     }
 
     async fn resign(&self, r: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {

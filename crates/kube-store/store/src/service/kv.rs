@@ -9,13 +9,13 @@ use tonic::{Request, Status};
 use super::{Context, unary};
 use crate::auth::Principal;
 use crate::config::GRPC_OVERHEAD_BYTES;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::multiplex::run_in_task;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::kvraft::command::Op as Command;
 use crate::server::{self, Reply};
-use crate::shared::Shared;
+use crate::shared::SharedState;
 use crate::state::{Outcome, put_bytes};
 use crate::{convert, validate};
 
@@ -33,7 +33,7 @@ impl Kv {
         macro_rules! call {
             ($method:ident) => {
                 Box::pin(async move {
-                    let max_bytes = self.0.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
+                    let max_bytes = self.0.config.max_request_bytes + GRPC_OVERHEAD_BYTES;
                     let answer = match unary::receive(request, max_bytes).await {
                         Ok(r) => self.$method(r).await.and_then(|message| unary::respond(&message)),
                         Err(status) => Err(status),
@@ -57,8 +57,8 @@ impl Kv {
     async fn read<T: Send + 'static>(
         &self,
         scans: bool,
-        read: impl FnOnce(&Shared) -> Result<T, Refusal> + Send + 'static,
-    ) -> Result<T, Refusal> {
+        read: impl FnOnce(&SharedState) -> Result<T, RequestError> + Send + 'static,
+    ) -> Result<T, RequestError> {
         if !scans {
             return read(&self.0.shared);
         }
@@ -67,7 +67,7 @@ impl Kv {
     }
 
     async fn range(&self, r: Request<pb::RangeRequest>) -> Result<pb::RangeResponse, Status> {
-        let (principal, r) = self.0.admit_to_learner(r).await?;
+        let (principal, r) = self.0.authenticate_on_learner(r).await?;
         if !r.serializable {
             self.0.check_voter()?;
         }
@@ -84,25 +84,25 @@ impl Kv {
             Ok(convert::range_response(&selection.load()))
         });
         let mut response = reading.await?;
-        self.0.shared.gauges.operations.ranges.inc();
-        self.0.shared.complete(&mut response.header);
+        self.0.shared.metrics.operations.ranges.inc();
+        self.0.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
     async fn put(&self, r: Request<pb::PutRequest>) -> Result<pb::PutResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         validate::put(&r)?;
         self.check_size(&r)?;
-        let _room = self.0.check_space(r.key.len() + r.value.len()).await?;
+        let _reservation = self.0.check_space(r.key.len() + r.value.len()).await?;
         let Outcome::Put(mut response) = self.0.propose(principal, Command::Put(r)).await? else {
             unreachable!("unexpected result type for a put")
         };
-        self.0.shared.complete(&mut response.header);
+        self.0.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
     async fn delete_range(&self, r: Request<pb::DeleteRangeRequest>) -> Result<pb::DeleteRangeResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         self.delete_as(principal, r).await
     }
 
@@ -116,22 +116,22 @@ impl Kv {
         let Outcome::DeleteRange(mut response) = self.0.propose(principal, Command::DeleteRange(r)).await? else {
             unreachable!("unexpected result type for a deletion")
         };
-        self.0.shared.complete(&mut response.header);
+        self.0.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
     async fn txn(&self, r: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         self.txn_as(principal, r).await
     }
 
     pub async fn txn_as(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        validate::txn(&r, self.0.limits.max_txn_ops)?;
+        validate::txn(&r, self.0.config.max_txn_ops)?;
         let mut response = if reads_only(&r) {
             self.read_txn(principal, r).await?
         } else {
             self.check_size(&r)?;
-            let _room = match put_bytes(&r) {
+            let _reservation = match put_bytes(&r) {
                 0 => None,
                 puts => Some(self.0.check_space(puts).await?),
             };
@@ -140,12 +140,12 @@ impl Kv {
                 _ => unreachable!("unexpected result type for a transaction"),
             }
         };
-        self.0.shared.complete(&mut response.header);
+        self.0.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
     /// A transaction that writes nothing needs no log entry.
-    async fn read_txn(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
+    async fn read_txn(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, RequestError> {
         if !serializable(&r) {
             self.0.read_index().await?;
         }
@@ -157,26 +157,26 @@ impl Kv {
             Ok(convert::txn_response(&result))
         });
         let response = reading.await?;
-        self.0.shared.gauges.operations.count_txn(&response);
+        self.0.shared.metrics.operations.count_txn(&response);
         Ok(response)
     }
 
     async fn compact(&self, r: Request<pb::CompactionRequest>) -> Result<pb::CompactionResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         let Outcome::Compaction(mut response) = self.0.propose(principal, Command::Compaction(r)).await? else {
             unreachable!("unexpected result type for a compaction")
         };
         if r.physical {
             self.0.node.checkpoint().await?;
         }
-        self.0.shared.complete(&mut response.header);
+        self.0.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
-    fn check_size(&self, r: &impl Message) -> Result<(), Refusal> {
-        // The largest request that fits is one byte smaller than etcd's.
-        let fits = r.encoded_len() + ENVELOPE_BYTES <= self.0.limits.max_request_bytes;
-        if fits { Ok(()) } else { Err(Refusal::RequestTooLarge) }
+    fn check_size(&self, r: &impl Message) -> Result<(), RequestError> {
+        // The largest accepted request is one byte smaller than in etcd.
+        let fits = r.encoded_len() + ENVELOPE_BYTES <= self.0.config.max_request_bytes;
+        if fits { Ok(()) } else { Err(RequestError::RequestTooLarge) }
     }
 }
 

@@ -1,97 +1,31 @@
 //! The Lease service. Grants and revocations go through the log, and renewals stay in the leader's memory.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::ready;
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Context, requires_leader};
 use crate::auth::Principal;
-use crate::error::Refusal;
-use crate::leader_watch;
-use crate::metrics::Counted;
+use crate::error::RequestError;
+use crate::leader_loss;
+use crate::metrics::CountedStream;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op as Command;
 use crate::server;
 use crate::state::Outcome;
 
 const SERVICE: &str = "etcdserverpb.Lease";
-/// What etcd answers as the TTL of a lease that does not exist.
+/// The TTL that etcd reports for a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
 /// The timeout of a request that is forwarded to the leader. A slower one may have lost its leadership.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub struct Lease(pub Context);
-
-type KeepAlives = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
-
-impl Lease {
-    async fn grant(&self, r: Request<pb::LeaseGrantRequest>) -> Result<pb::LeaseGrantResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
-        Ok(self.0.grant(principal, r).await?)
-    }
-
-    async fn revoke(&self, r: Request<pb::LeaseRevokeRequest>) -> Result<pb::LeaseRevokeResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
-        let Outcome::LeaseRevoke(mut response) = self.0.propose(principal, Command::LeaseRevoke(r)).await? else {
-            unreachable!("unexpected result type for a revocation")
-        };
-        self.0.shared.complete(&mut response.header);
-        Ok(response)
-    }
-
-    async fn time_to_live(
-        &self,
-        r: Request<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
-        self.0.read_index().await?;
-        // Only the leader knows the deadlines.
-        let remaining = match self.0.leading_peer()? {
-            None => self.0.shared.lessor.remaining_seconds(r.id),
-            Some(mut leader) => {
-                let told = tokio::time::timeout(self.0.node.request_timeout, leader.remaining(r.id)).await;
-                Some(told.map_err(|_| Refusal::TimedOut)??.ttl)
-            }
-        };
-        let state = self.0.shared.state.read();
-        if r.keys {
-            state.auth.guard(&principal).read_attached(state.kv.leases().get(r.id))?;
-        }
-        let header = Some(self.0.shared.header(state.kv.revision()));
-        let Some(lease) = state.kv.leases().get(r.id) else {
-            let gone = pb::LeaseTimeToLiveResponse { header, id: r.id, ttl: NO_LEASE_TTL, ..Default::default() };
-            return Ok(gone);
-        };
-        Ok(pb::LeaseTimeToLiveResponse {
-            header,
-            id: r.id,
-            ttl: remaining.unwrap_or(lease.ttl_seconds),
-            granted_ttl: lease.ttl_seconds,
-            keys: if r.keys { lease.keys.iter().cloned().collect() } else { Vec::new() },
-        })
-    }
-
-    async fn leases(&self, r: Request<pb::LeaseLeasesRequest>) -> Result<pb::LeaseLeasesResponse, Status> {
-        let (principal, _) = self.0.admit(r).await?;
-        self.0.read_index().await?;
-        let state = self.0.shared.state.read();
-        let guard = state.auth.guard(&principal);
-        for (_, lease) in state.kv.leases().iter() {
-            guard.read_attached(Some(lease))?;
-        }
-        let leases = self.0.shared.lessor.by_expiry(state.kv.leases());
-        Ok(pb::LeaseLeasesResponse {
-            header: Some(self.0.shared.header(state.kv.revision())),
-            leases: leases.into_iter().map(|id| pb::LeaseStatus { id }).collect(),
-        })
-    }
-}
 
 /// The minimum TTL is 1.5 election timeouts, so that a lease can be renewed in time after an election.
 fn min_ttl_seconds(election_timeout: Duration) -> i64 {
@@ -106,9 +40,9 @@ impl Context {
         &self,
         principal: Principal,
         mut r: pb::LeaseGrantRequest,
-    ) -> Result<pb::LeaseGrantResponse, Refusal> {
-        let _room = self.check_space(mvcc::LEASE_BYTES).await?;
-        r.ttl = r.ttl.max(min_ttl_seconds(self.limits.election_timeout));
+    ) -> Result<pb::LeaseGrantResponse, RequestError> {
+        let _reservation = self.check_space(mvcc::LEASE_BYTES).await?;
+        r.ttl = r.ttl.max(min_ttl_seconds(self.config.election_timeout()));
         while r.id == 0 {
             let id: i64 = rand::random::<i64>() & i64::MAX;
             if self.shared.state.read().kv.leases().get(id).is_none() {
@@ -118,7 +52,7 @@ impl Context {
         let Outcome::LeaseGrant(mut response) = self.propose(principal, Command::LeaseGrant(r)).await? else {
             unreachable!("unexpected result type for a grant")
         };
-        self.shared.complete(&mut response.header);
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 }
@@ -132,74 +66,78 @@ async fn renew(context: &Context, id: i64) -> Result<pb::LeaseKeepAliveResponse,
             Ok(ttl) => break ttl,
             Err(why) if Instant::now() > deadline => return Err(why),
             // The leader may just have changed.
-            Err(_) => tokio::time::sleep(RETRY).await,
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     };
-    Ok(pb::LeaseKeepAliveResponse { header: context.shared.header_now(), id, ttl })
+    Ok(pb::LeaseKeepAliveResponse { header: context.shared.current_header(), id, ttl })
 }
 
 async fn renew_at_leader(context: &Context, id: i64) -> Result<i64, Status> {
-    let Some(mut leader) = context.leading_peer()? else {
+    let Some(mut leader) = context.leader_client()? else {
         return Ok(keep_alive(context, id).await?);
     };
     let renewed = tokio::time::timeout(LEADER_TIMEOUT, leader.renew(id)).await;
-    Ok(renewed.map_err(|_| Refusal::TimedOut)??.ttl)
+    Ok(renewed.map_err(|_| RequestError::TimedOut)??.ttl)
 }
 
 /// Renews a lease on this member, which is the leader, and returns its TTL, or 0 if it does not exist. An expired lease
 /// is not renewed: the caller retries until it has been revoked.
-pub async fn keep_alive(context: &Context, id: i64) -> Result<i64, Refusal> {
+pub async fn keep_alive(context: &Context, id: i64) -> Result<i64, RequestError> {
     let ttl = match context.shared.renew_if_confirmed(id) {
         Some(renewed) => renewed?,
         None => {
             // This member may have been deposed without knowing it, and the new leader may have revoked the lease.
             context.node.read_index().await?;
-            context.shared.renew_here(id)?
+            context.shared.renew_locally(id)?
         }
     };
     if ttl > 0 {
-        context.shared.gauges.leases.renewed.inc();
+        context.shared.metrics.leases.renewed.inc();
     }
     Ok(ttl)
 }
 
 /// Waits until the server must end a keep-alive stream, and returns the reason.
-async fn ending(context: Context, requires_leader: bool) -> Refusal {
+async fn stream_end_reason(context: Context, requires_leader: bool) -> RequestError {
     tokio::select! {
-        () = context.drain.cancelled() => Refusal::Stopped,
-        () = leader_watch::lost(&context.shared, requires_leader) => Refusal::NoLeader,
+        () = context.drain.cancelled() => RequestError::Stopped,
+        () = leader_loss::wait(&context.shared, requires_leader) => RequestError::NoLeader,
     }
 }
 
 #[tonic::async_trait]
 impl pb::lease_server::Lease for Lease {
-    type LeaseKeepAliveStream = Counted<KeepAlives>;
+    type LeaseKeepAliveStream = CountedStream<BoxStream<'static, Result<pb::LeaseKeepAliveResponse, Status>>>;
 
     async fn lease_grant(&self, r: Request<pb::LeaseGrantRequest>) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        self.grant(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate(r).await?;
+        Ok(Response::new(self.0.grant(principal, r).await?))
     }
 
     async fn lease_revoke(
         &self,
         r: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        self.revoke(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate(r).await?;
+        let Outcome::LeaseRevoke(mut response) = self.0.propose(principal, Command::LeaseRevoke(r)).await? else {
+            unreachable!("unexpected result type for a revocation")
+        };
+        self.0.shared.fill_header(&mut response.header);
+        Ok(Response::new(response))
     }
 
     async fn lease_keep_alive(
         &self,
         r: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        if let Err(refusal) = self.0.check_voter() {
-            return self.0.answer_stream(SERVICE, "LeaseKeepAlive", Err(refusal.into()));
-        }
-        let ending = ending(self.0.clone(), requires_leader(r.metadata().as_ref()));
+        self.0.check_voter()?;
+        let ending = stream_end_reason(self.0.clone(), requires_leader(r.metadata().as_ref()));
         let context = Arc::new(self.0.clone());
         let renewed = r.into_inner().then(move |r| {
             let context = context.clone();
             async move {
                 let r = r.map_err(|status| server::too_large(&status).unwrap_or(status))?;
-                context.shared.gauges.calls.asked(SERVICE, "LeaseKeepAlive");
+                context.shared.metrics.calls.count_received(SERVICE, "LeaseKeepAlive");
                 renew(&context, r.id).await
             }
         });
@@ -207,21 +145,56 @@ impl pb::lease_server::Lease for Lease {
         let answers = renewed.map(Some).chain(stream::once(ready(None)));
         let reason = stream::once(ending).map(|why| Some(Err(why.into())));
         let all = stream::select(answers, reason).take_while(|answer| ready(answer.is_some())).filter_map(ready);
-        let stream: KeepAlives = Box::pin(all);
-        self.0.answer_stream(SERVICE, "LeaseKeepAlive", Ok(stream))
+        Ok(self.0.stream_response(SERVICE, "LeaseKeepAlive", all.boxed()))
     }
 
     async fn lease_time_to_live(
         &self,
         r: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        self.time_to_live(r).await.map(Response::new)
+        let (principal, r) = self.0.authenticate(r).await?;
+        self.0.read_index().await?;
+        // Only the leader knows the deadlines.
+        let remaining = match self.0.leader_client()? {
+            None => self.0.shared.lessor.remaining_seconds(r.id),
+            Some(mut leader) => {
+                let response = tokio::time::timeout(self.0.node.request_timeout, leader.remaining(r.id)).await;
+                Some(response.map_err(|_| RequestError::TimedOut)??.ttl)
+            }
+        };
+        let state = self.0.shared.state.read();
+        if r.keys {
+            state.auth.guard(&principal).read_attached(state.kv.leases().get(r.id))?;
+        }
+        let header = Some(self.0.shared.header(state.kv.revision()));
+        let Some(lease) = state.kv.leases().get(r.id) else {
+            let gone = pb::LeaseTimeToLiveResponse { header, id: r.id, ttl: NO_LEASE_TTL, ..Default::default() };
+            return Ok(Response::new(gone));
+        };
+        Ok(Response::new(pb::LeaseTimeToLiveResponse {
+            header,
+            id: r.id,
+            ttl: remaining.unwrap_or(lease.ttl_seconds),
+            granted_ttl: lease.ttl_seconds,
+            keys: if r.keys { lease.keys.iter().cloned().collect() } else { Vec::new() },
+        }))
     }
 
     async fn lease_leases(
         &self,
         r: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        self.leases(r).await.map(Response::new)
+        let (principal, _) = self.0.authenticate(r).await?;
+        self.0.read_index().await?;
+        let state = self.0.shared.state.read();
+        let guard = state.auth.guard(&principal);
+        for (_, lease) in state.kv.leases().iter() {
+            guard.read_attached(Some(lease))?;
+        }
+        let leases = self.0.shared.lessor.by_expiry(state.kv.leases());
+        Ok(Response::new(pb::LeaseLeasesResponse {
+            header: Some(self.0.shared.header(state.kv.revision())),
+            leases: leases.into_iter().map(|id| pb::LeaseStatus { id }).collect(),
+        }))
     }
 }

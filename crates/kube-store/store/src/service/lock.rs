@@ -13,7 +13,7 @@ pub struct Lock(pub Context);
 
 impl Lock {
     async fn lock(&self, r: Request<pb::LockRequest>) -> Result<pb::LockResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         let queue = WaitQueue::new(&self.0, principal, &r.name);
         let waiter = queue.join(r.lease, Bytes::new()).await?;
         let header = queue.wait_until_first(&waiter).await?;
@@ -21,7 +21,7 @@ impl Lock {
     }
 
     async fn unlock(&self, r: Request<pb::UnlockRequest>) -> Result<pb::UnlockResponse, Status> {
-        let (principal, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.authenticate(r).await?;
         let delete = etcd::DeleteRangeRequest { key: r.key, ..etcd::DeleteRangeRequest::default() };
         let deleted = Kv(self.0.clone()).delete_as(principal, delete).await?;
         Ok(pb::UnlockResponse { header: deleted.header })

@@ -1,7 +1,7 @@
 //! The gRPC services. Each validates a request, passes it to the Raft node, and adds the header to the response.
 
-mod access;
 mod auth;
+mod authentication;
 mod cluster;
 mod election;
 mod kv;
@@ -20,23 +20,22 @@ pub use peer::peer_routes;
 pub use quota::Quota;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use daemon::health::Health;
-use futures::{Stream, TryFutureExt as _};
+use futures::TryFutureExt as _;
 use http::header::CONTENT_TYPE;
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
+use tonic::Response;
 use tonic::body::Body;
-use tonic::{Response, Status};
 use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::server::{HealthReporter, HealthService};
 use tower::Service as _;
 
 use crate::auth::Principal;
 use crate::config::{Config, GRPC_OVERHEAD_BYTES};
-use crate::error::Refusal;
-use crate::metrics::Counted;
+use crate::error::RequestError;
+use crate::metrics::CountedStream;
 use crate::pb::etcdserverpb::auth_server::{self, AuthServer};
 use crate::pb::etcdserverpb::cluster_server::{self, ClusterServer};
 use crate::pb::etcdserverpb::lease_server::{self, LeaseServer};
@@ -46,40 +45,15 @@ use crate::pb::kvraft::command::Op;
 use crate::pb::v3electionpb::election_server::{self, ElectionServer};
 use crate::pb::v3lockpb::lock_server::{self, LockServer};
 use crate::peer::{PeerClient, Peers};
-use crate::raft_node::{Answer, Handle};
+use crate::raft_node::{Handle, ProposalResult};
 use crate::server::{self, Reply, Routes};
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
-/// The configured limits of the services.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    pub max_txn_ops: usize,
-    pub max_request_bytes: usize,
-    pub quota_bytes: u64,
-    pub progress_interval: Duration,
-    pub election_timeout: Duration,
-    pub strict_reconfig_check: bool,
-}
-
-impl From<&Config> for Limits {
-    fn from(config: &Config) -> Limits {
-        Limits {
-            max_txn_ops: config.max_txn_ops,
-            max_request_bytes: config.max_request_bytes,
-            quota_bytes: config.quota_bytes,
-            progress_interval: config.progress_interval,
-            election_timeout: config.tick * u32::try_from(config.election_ticks).unwrap_or(u32::MAX),
-            strict_reconfig_check: config.strict_reconfig_check,
-        }
-    }
-}
-
-/// The state that all services share.
 #[derive(Clone)]
 pub struct Context {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedState>,
     pub node: Handle,
-    pub limits: Limits,
+    pub config: Arc<Config>,
     /// Cancelled when the server drains, which ends all streams.
     pub drain: CancellationToken,
     pub peers: Arc<Peers>,
@@ -90,51 +64,46 @@ pub struct Context {
 
 impl Context {
     /// Wraps a response stream so that the metrics count the call as handled when the stream ends.
-    fn answer_stream<T, S: Stream<Item = Result<T, Status>> + Unpin>(
-        &self,
-        service: &'static str,
-        method: &'static str,
-        answer: Result<S, Status>,
-    ) -> Result<Response<Counted<S>>, Status> {
-        Ok(Response::new(Counted::new(answer?, self.shared.gauges.clone(), service, method)))
+    fn stream_response<S>(&self, service: &'static str, method: &'static str, stream: S) -> Response<CountedStream<S>> {
+        Response::new(CountedStream::new(stream, self.shared.metrics.clone(), service, method))
     }
 
     /// Fails on a learner or a removed member. A learner may lag behind, so it serves only requests about its own
     /// state.
-    fn check_voter(&self) -> Result<(), Refusal> {
+    fn check_voter(&self) -> Result<(), RequestError> {
         let status = &self.shared.status;
         match (status.is_voter(), status.is_removed()) {
             (true, _) => Ok(()),
-            (false, true) => Err(Refusal::Stopped),
-            (false, false) => Err(Refusal::NotForLearner),
+            (false, true) => Err(RequestError::Stopped),
+            (false, false) => Err(RequestError::NotForLearner),
         }
     }
 
     /// Proposes a command, which is authorized for `principal` when it is applied.
-    async fn propose(&self, principal: Principal, op: Op) -> Answer {
+    async fn propose(&self, principal: Principal, op: Op) -> ProposalResult {
         self.check_voter()?;
-        let answer = self.node.propose(principal.sign(op)).await;
-        self.shared.gauges.count_proposal(&answer);
+        let answer = self.node.propose(principal.attach_to(op)).await;
+        self.shared.metrics.count_proposal(&answer);
         answer
     }
 
-    async fn read_index(&self) -> Result<(), Refusal> {
+    async fn read_index(&self) -> Result<(), RequestError> {
         self.check_voter()?;
         // A sole voter needs no ReadIndex, and the round trip to the Raft thread would dominate the cost of the read.
-        if self.shared.status.is_alone() {
+        if self.shared.status.can_skip_read_index() {
             return Ok(());
         }
         let read = self.node.read_index().await;
-        self.shared.gauges.count_read(read);
+        self.shared.metrics.count_read(read);
         read
     }
 
     /// Returns a client for the leader, or `None` if this member is the leader.
-    fn leading_peer(&self) -> Result<Option<PeerClient>, Refusal> {
+    fn leader_client(&self) -> Result<Option<PeerClient>, RequestError> {
         match self.shared.status.leader() {
-            0 => Err(Refusal::NoLeader),
+            0 => Err(RequestError::NoLeader),
             leader if leader == self.shared.member_id => Ok(None),
-            leader => self.peers.client(leader).map(Some).ok_or(Refusal::NoLeader),
+            leader => self.peers.client(leader).map(Some).ok_or(RequestError::NoLeader),
         }
     }
 }
@@ -147,8 +116,8 @@ fn requires_leader(headers: &http::HeaderMap) -> bool {
 }
 
 /// Routes requests on the client port by service name.
-struct Port {
-    shared: Arc<Shared>,
+struct ClientRoutes {
+    shared: Arc<SharedState>,
     kv: Arc<kv::Kv>,
     watch: WatchServer<watch::Watch>,
     lease: LeaseServer<lease::Lease>,
@@ -161,7 +130,7 @@ struct Port {
     pages: Health,
 }
 
-impl Port {
+impl ClientRoutes {
     fn call(&self, request: http::Request<Incoming>) -> Reply {
         let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
         match service {
@@ -174,12 +143,12 @@ impl Port {
             lock_server::SERVICE_NAME => self.lock.clone().call(request),
             election_server::SERVICE_NAME => self.election.clone().call(request),
             health_server::SERVICE_NAME => self.health.clone().call(request),
-            _ => server::unknown(&request),
+            _ => server::unknown_service(&request),
         }
     }
 }
 
-impl Routes for Port {
+impl Routes for ClientRoutes {
     fn route(&self, request: http::Request<Incoming>) -> Reply {
         if !is_grpc(&request) {
             // The HTTP endpoints need no authorization beyond the TLS handshake.
@@ -187,9 +156,9 @@ impl Routes for Port {
             return Box::pin(async move { Ok(pages.answer(&request, true).await.map(Body::new)) });
         }
         if self.shared.status.leader() == 0 && requires_leader(request.headers()) {
-            return server::refuse(Refusal::NoLeader.into());
+            return server::refuse(RequestError::NoLeader.into());
         }
-        match self.shared.gauges.calls.begin(request.uri().path(), request.headers()) {
+        match self.shared.metrics.calls.begin(request.uri().path(), request.headers()) {
             Some(call) => Box::pin(self.call(request).inspect_ok(|response| call.answered(response.headers()))),
             None => self.call(request),
         }
@@ -210,8 +179,8 @@ fn is_grpc(request: &http::Request<Incoming>) -> bool {
 /// Returns the routes of the client port. Requests slightly over the size limit are read, so that they fail with etcd's
 /// error message instead of the transport's.
 pub fn routes(context: &Context) -> impl Routes + use<> {
-    let max = context.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
-    Port {
+    let max = context.config.max_request_bytes + GRPC_OVERHEAD_BYTES;
+    ClientRoutes {
         shared: context.shared.clone(),
         kv: Arc::new(kv::Kv(context.clone())),
         watch: WatchServer::new(watch::Watch(context.clone())).max_decoding_message_size(max),

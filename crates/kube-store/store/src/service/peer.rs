@@ -1,7 +1,6 @@
 //! The gRPC service on the peer port: Raft messages, snapshots, and requests that followers forward to the leader.
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use prost::Message as _;
 use tokio::sync::mpsc::UnboundedSender;
@@ -17,16 +16,15 @@ use super::lease::keep_alive;
 use super::maintenance::hash;
 use crate::auth::Principal;
 use crate::config::MAX_REQUEST_BYTES;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb::{HashKvRequest, HashKvResponse};
 use crate::pb::kvraft::peer_server::{Peer, PeerServer};
 use crate::pb::kvraft::{
     Empty, MembersResponse, MessageBatch, PromoteRequest, RenewRequest, RenewResponse, SnapshotPiece,
 };
-use crate::peer::{Identity, Incoming, MAX_BATCH_BYTES, REMOVED, clock_ms, from_wire};
+use crate::peer::{Identity, MAX_BATCH_BYTES, REMOVED, SnapshotReceiver, clock_ms, from_wire};
 use crate::raft_node::{Input, MAX_PROPOSAL_BYTES};
 use crate::server::{Reply, Routes};
-use crate::shared::Shared;
 
 /// The limit of a peer message. A batch can exceed its own limit by one message, and a message holds at least one entry
 /// of any size, in addition to a full batch of proposals.
@@ -40,15 +38,14 @@ pub fn peer_routes(
     inputs: UnboundedSender<Input>,
     ended: CancellationToken,
 ) -> impl Routes + use<> {
-    let incoming = Arc::new(Incoming::new(context.drain.clone()));
-    let service =
-        Service { identity, context: context.clone(), shared: context.shared.clone(), inputs, incoming, ended };
-    Port(PeerServer::new(service).max_decoding_message_size(MAX_DECODED_BYTES))
+    let incoming = SnapshotReceiver::new(context.drain.clone());
+    let service = PeerService { identity, context: context.clone(), inputs, incoming, ended };
+    PeerRoutes(PeerServer::new(service).max_decoding_message_size(MAX_DECODED_BYTES))
 }
 
-struct Port(PeerServer<Service>);
+struct PeerRoutes(PeerServer<PeerService>);
 
-impl Routes for Port {
+impl Routes for PeerRoutes {
     fn route(&self, request: http::Request<hyper::body::Incoming>) -> Reply {
         // Requests for other services get UNIMPLEMENTED, which is the right code too.
         self.0.clone().call(request)
@@ -59,18 +56,17 @@ impl Routes for Port {
     }
 }
 
-struct Service {
+struct PeerService {
     identity: Identity,
     context: Context,
-    shared: Arc<Shared>,
     inputs: UnboundedSender<Input>,
-    incoming: Arc<Incoming>,
+    incoming: SnapshotReceiver,
     ended: CancellationToken,
 }
 
-impl Service {
+impl PeerService {
     fn check(&self, metadata: &MetadataMap) -> Result<u64, Status> {
-        let checked = self.identity.check(metadata, |id| self.shared.state.read().is_gone(id));
+        let checked = self.identity.check(metadata, |id| self.context.shared.state.read().is_fully_removed(id));
         if let Err(refusal) = &checked {
             tracing::warn!(target: "store::peer::server", why = refusal.message(), "rejected a request from a Raft peer");
         }
@@ -78,28 +74,28 @@ impl Service {
     }
 
     fn input(&self, input: Input) -> Result<(), Status> {
-        self.inputs.send(input).map_err(|_| Refusal::Stopped.into())
+        self.inputs.send(input).map_err(|_| RequestError::Stopped.into())
     }
 
-    fn leads(&self) -> Result<(), Status> {
-        if self.shared.status.leader() == self.shared.member_id { Ok(()) } else { Err(Refusal::NotLeader.into()) }
+    fn check_leader(&self) -> Result<(), Status> {
+        if self.context.shared.is_leader() { Ok(()) } else { Err(RequestError::NotLeader.into()) }
     }
 }
 
 #[tonic::async_trait]
-impl Peer for Service {
+impl Peer for PeerService {
     async fn messages(&self, r: Request<Streaming<MessageBatch>>) -> Result<Response<Empty>, Status> {
         let from = self.check(r.metadata())?;
         let mut batches = r.into_inner();
-        let received_bytes = self.shared.gauges.peers.from(from);
+        let received_bytes = self.context.shared.metrics.peers.from(from);
         let mut ended = pin!(self.ended.cancelled());
         loop {
             let batch = tokio::select! {
                 batch = batches.next() => batch,
-                () = &mut ended => return Err(Refusal::Stopped.into()),
+                () = &mut ended => return Err(RequestError::Stopped.into()),
             };
             let Some(batch) = batch else { return Ok(Response::new(Empty {})) };
-            if self.context.peers.is_gone(from) {
+            if self.context.peers.is_fully_removed(from) {
                 return Err(Status::permission_denied(REMOVED));
             }
             let batch = batch?;
@@ -118,35 +114,35 @@ impl Peer for Service {
 
     /// The sender is not checked, because a joining member does not know the cluster ID yet.
     async fn members(&self, _: Request<Empty>) -> Result<Response<MembersResponse>, Status> {
-        let state = self.shared.state.read();
+        let state = self.context.shared.state.read();
         let members = state.member_list();
-        Ok(Response::new(MembersResponse { cluster_id: self.shared.cluster_id, members, clock_ms: clock_ms() }))
+        Ok(Response::new(MembersResponse { cluster_id: self.context.shared.cluster_id, members, clock_ms: clock_ms() }))
     }
 
     async fn renew(&self, r: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
         self.check(r.metadata())?;
-        self.leads()?;
+        self.check_leader()?;
         let ttl = keep_alive(&self.context, r.get_ref().id).await?;
         Ok(Response::new(RenewResponse { ttl }))
     }
 
     async fn remaining(&self, r: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
         self.check(r.metadata())?;
-        self.leads()?;
-        let ttl = self.shared.lessor.remaining_seconds(r.get_ref().id).unwrap_or(0);
+        self.check_leader()?;
+        let ttl = self.context.shared.lessor.remaining_seconds(r.get_ref().id).unwrap_or(0);
         Ok(Response::new(RenewResponse { ttl }))
     }
 
     async fn hash(&self, r: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         self.check(r.metadata())?;
-        hash(&self.shared, r.get_ref().revision).await.map(Response::new)
+        hash(&self.context.shared, r.get_ref().revision).await.map(Response::new)
     }
 
     async fn promote(&self, r: Request<PromoteRequest>) -> Result<Response<MembersResponse>, Status> {
         self.check(r.metadata())?;
-        self.leads()?;
+        self.check_leader()?;
         // The member that forwarded the request has authorized it.
         let members = promote(&self.context, Principal::Member, r.get_ref().id).await?;
-        Ok(Response::new(MembersResponse { cluster_id: self.shared.cluster_id, members, clock_ms: clock_ms() }))
+        Ok(Response::new(MembersResponse { cluster_id: self.context.shared.cluster_id, members, clock_ms: clock_ms() }))
     }
 }

@@ -11,14 +11,14 @@ use tokio::sync::Notify;
 
 use super::Context;
 use crate::auth::Principal;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 
 #[derive(Debug, Default)]
 pub struct Quota {
     /// The bytes that are reserved by requests in flight.
-    taken: Mutex<usize>,
+    reserved: Mutex<usize>,
     freed: Notify,
     /// Makes waiting requests check for space one at a time, in order.
     wait_lock: tokio::sync::Mutex<()>,
@@ -33,7 +33,7 @@ pub struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        *self.quota.taken.lock() -= self.bytes;
+        *self.quota.reserved.lock() -= self.bytes;
         self.quota.freed.notify_one();
     }
 }
@@ -48,57 +48,58 @@ enum Admission {
 
 impl Quota {
     fn take(self: &Arc<Quota>, used: usize, bytes: usize, quota: u64) -> Admission {
-        let mut taken = self.taken.lock();
+        let mut reserved = self.reserved.lock();
         let fits = |others: usize| used.saturating_add(others).saturating_add(bytes) as u64 <= quota;
-        if fits(*taken) {
-            *taken += bytes;
+        if fits(*reserved) {
+            *reserved += bytes;
             return Admission::Fits(Reservation { quota: self.clone(), bytes });
         }
-        if *taken > 0 { Admission::Later } else { Admission::Never }
+        if *reserved > 0 { Admission::Later } else { Admission::Never }
     }
 }
 
 impl Context {
     /// Reserves space for a write, or fails if the disk is full or the quota is exhausted. The first request that
     /// exceeds the quota raises the NOSPACE alarm.
-    pub(super) async fn check_space(&self, bytes: usize) -> Result<Reservation, Refusal> {
+    pub(super) async fn check_space(&self, bytes: usize) -> Result<Reservation, RequestError> {
         if self.shared.is_disk_full(bytes) {
-            return Err(Refusal::DiskFull);
+            return Err(RequestError::DiskFull);
         }
         match self.try_reserve(bytes)? {
-            Admission::Fits(taken) => Ok(taken),
-            Admission::Never => Err(self.raise().await?),
+            Admission::Fits(reserved) => Ok(reserved),
+            Admission::Never => Err(self.raise_nospace_alarm().await?),
             Admission::Later => {
-                let waits = tokio::time::timeout(self.node.request_timeout, self.wait_for_room(bytes));
-                waits.await.map_err(|_| Refusal::TimedOut)?
+                let waits = tokio::time::timeout(self.node.request_timeout, self.wait_for_space(bytes));
+                waits.await.map_err(|_| RequestError::TimedOut)?
             }
         }
     }
 
-    async fn wait_for_room(&self, bytes: usize) -> Result<Reservation, Refusal> {
+    async fn wait_for_space(&self, bytes: usize) -> Result<Reservation, RequestError> {
         let _waiting = self.quota.wait_lock.lock().await;
         loop {
             match self.try_reserve(bytes)? {
-                Admission::Fits(taken) => return Ok(taken),
-                Admission::Never => return Err(self.raise().await?),
+                Admission::Fits(reserved) => return Ok(reserved),
+                Admission::Never => return Err(self.raise_nospace_alarm().await?),
                 Admission::Later => self.quota.freed.notified().await,
             }
         }
     }
 
-    fn try_reserve(&self, bytes: usize) -> Result<Admission, Refusal> {
+    fn try_reserve(&self, bytes: usize) -> Result<Admission, RequestError> {
         let state = self.shared.state.read();
         // CORRUPT is reported first, because freeing space would not help while it is raised.
-        for (alarm, refusal) in [(pb::AlarmType::Corrupt, Refusal::Corrupt), (pb::AlarmType::Nospace, Refusal::NoSpace)]
+        for (alarm, refusal) in
+            [(pb::AlarmType::Corrupt, RequestError::Corrupt), (pb::AlarmType::Nospace, RequestError::NoSpace)]
         {
-            if state.is_raised(alarm) {
+            if state.has_alarm(alarm) {
                 return Err(refusal);
             }
         }
-        Ok(self.quota.take(state.kv.size_bytes(), bytes, self.limits.quota_bytes))
+        Ok(self.quota.take(state.kv.size_bytes(), bytes, self.config.quota_bytes))
     }
 
-    async fn raise(&self) -> Result<Refusal, Refusal> {
+    async fn raise_nospace_alarm(&self) -> Result<RequestError, RequestError> {
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),
             member_id: self.shared.member_id,
@@ -106,11 +107,11 @@ impl Context {
         };
         self.propose(Principal::Member, Op::Alarm(alarm)).await?;
         tracing::warn!(
-            quota = self.limits.quota_bytes,
+            quota = self.config.quota_bytes,
             "database space exceeded, NOSPACE alarm raised; compact or raise --quota-backend-bytes, then run `etcdctl \
              alarm disarm`"
         );
-        Ok(Refusal::NoSpace)
+        Ok(RequestError::NoSpace)
     }
 }
 

@@ -3,25 +3,25 @@
 use std::future::ready;
 use std::time::Instant;
 
-use futures::StreamExt;
+use futures::stream::{BoxStream, StreamExt};
+use tonic::Status;
 
-use super::maintenance::Snapshots;
 use crate::backup::Writer;
 use crate::config::ETCD_VERSION;
 use crate::pb::etcdserverpb as pb;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
-pub fn stream(shared: &Shared) -> Snapshots {
+pub fn stream(shared: &SharedState) -> BoxStream<'static, Result<pb::SnapshotResponse, Status>> {
     let (head, records) = {
         let state = shared.state.read();
         (state.head(), state.kv.snapshot())
     };
     let header = shared.header(head.revision);
-    let (gauges, begun) = (shared.gauges.clone(), Instant::now());
+    let (metrics, begun) = (shared.metrics.clone(), Instant::now());
     let writer = Writer::new(&head, records);
     let pieces = futures::stream::unfold(writer, move |mut writer| {
         let Some(blob) = writer.next() else {
-            gauges.snapshots.observe(begun.elapsed());
+            metrics.snapshots.observe(begun.elapsed());
             return ready(None);
         };
         let response = pb::SnapshotResponse {

@@ -29,15 +29,15 @@ where
         return Err(Status::unimplemented(message));
     }
     // Copy the data, because a slice would prevent the reuse of the connection's buffer.
-    let (mut framed, mut lacks) = (Vec::new(), PREFIX_BYTES);
+    let (mut framed, mut missing) = (Vec::new(), PREFIX_BYTES);
     // Unlike etcd, the call is served only after the client has closed the request stream.
     while let Some(frame) = request.body_mut().frame().await {
         let frame = frame.map_err(|error| Status::from_error(error.into()))?;
         framed.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        lacks = lacking(&framed, max_bytes)?;
-        framed.reserve_exact(lacks);
+        missing = missing_bytes(&framed, max_bytes)?;
+        framed.reserve_exact(missing);
     }
-    if lacks > 0 {
+    if missing > 0 {
         return Err(Status::internal("unexpected EOF"));
     }
     let message = M::decode(Bytes::from(framed).slice(PREFIX_BYTES..))
@@ -46,7 +46,7 @@ where
 }
 
 /// Returns the number of bytes that are known to be missing.
-fn lacking(mut framed: &[u8], max_bytes: usize) -> Result<usize, Status> {
+fn missing_bytes(mut framed: &[u8], max_bytes: usize) -> Result<usize, Status> {
     if framed.len() < PREFIX_BYTES {
         return Ok(PREFIX_BYTES - framed.len());
     }
@@ -69,32 +69,32 @@ pub fn respond(message: &impl Message) -> Result<http::Response<tonic::body::Bod
     framed.put_u8(0);
     framed.put_u32(prefixed);
     message.encode(&mut framed).expect("a vector has room");
-    let mut response = http::Response::new(tonic::body::Body::new(Next::Message(framed.into())));
+    let mut response = http::Response::new(tonic::body::Body::new(ResponseBody::Message(framed.into())));
     response.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
     Ok(response)
 }
 
 /// A response body, whose state is the frame that it sends next.
-enum Next {
+enum ResponseBody {
     Message(Bytes),
     Trailers,
     Nothing,
 }
 
-impl Body for Next {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let frame = match std::mem::replace(&mut *self, Next::Nothing) {
-            Next::Message(framed) => {
-                *self = Next::Trailers;
+        let frame = match std::mem::replace(&mut *self, ResponseBody::Nothing) {
+            ResponseBody::Message(framed) => {
+                *self = ResponseBody::Trailers;
                 Frame::data(framed)
             }
-            Next::Trailers => {
+            ResponseBody::Trailers => {
                 Frame::trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]))
             }
-            Next::Nothing => return Poll::Ready(None),
+            ResponseBody::Nothing => return Poll::Ready(None),
         };
         Poll::Ready(Some(Ok(frame)))
     }

@@ -14,18 +14,18 @@ use tonic::{Code, Status};
 use super::Context;
 use super::kv::Kv;
 use crate::auth::{Caller, Principal};
-use crate::error::Refusal;
-use crate::hub;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::etcdserverpb::response_op::Response as Done;
+use crate::pb::etcdserverpb::response_op::Response as OpResponse;
 use crate::server::ConnectionId;
+use crate::watch_hub;
 
 /// The TTL of the lease that is granted for a request without one.
 const SESSION_TTL_SECONDS: i64 = 60;
 const LEAVE_RETRY: Duration = Duration::from_millis(500);
-/// The limits of one read of the history.
+/// The limits of one read of the event history.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 100, bytes: 1 << 20 };
 /// The ID of the only watch on an internal stream.
 const WATCH: i64 = 0;
@@ -44,7 +44,7 @@ pub struct Waiter {
     pub revision: i64,
     pub lease: i64,
     /// The key's value, if the key already existed.
-    pub taken: Option<Bytes>,
+    pub existing_value: Option<Bytes>,
     pub header: Option<pb::ResponseHeader>,
 }
 
@@ -55,20 +55,20 @@ impl WaitQueue {
     }
 
     fn keys(&self) -> KeyRange {
-        KeyRange::Between(self.prefix.clone(), successor(&self.prefix))
+        KeyRange::Between(self.prefix.clone(), prefix_end(&self.prefix))
     }
 
     async fn txn(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         Kv(self.context.clone()).txn_as(self.principal.clone(), txn).await
     }
 
-    fn check_readable(&self) -> Result<(), Refusal> {
+    fn check_readable(&self) -> Result<(), RequestError> {
         Ok(self.context.shared.state.read().auth.guard(&self.principal).read(&self.keys())?)
     }
 
     /// Checks permissions at the current auth revision. Users and roles may have changed during the wait, and that
     /// alone must not fail the request.
-    fn check_still_readable(&self) -> Result<(), Refusal> {
+    fn check_still_readable(&self) -> Result<(), RequestError> {
         let state = self.context.shared.state.read();
         let principal = match &self.principal {
             Principal::User(caller) => Principal::User(Caller { revision: state.auth.revision(), ..caller.clone() }),
@@ -80,22 +80,22 @@ impl WaitQueue {
     /// Creates the lease's key in the queue, or finds the existing one.
     pub async fn join(&self, lease: i64, value: Bytes) -> Result<Waiter, Status> {
         self.check_readable()?;
-        let lease = self.context.session(&self.principal, lease).await?;
+        let lease = self.context.lease_or_grant(&self.principal, lease).await?;
         let key = Bytes::from([&self.prefix, format!("{lease:x}").as_bytes()].concat());
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
         let get = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-        let txn = since(&key, 0, Request::RequestPut(put), Some(Request::RequestRange(get)));
+        let txn = if_created_at(&key, 0, Request::RequestPut(put), Some(Request::RequestRange(get)));
         let joined = self.txn(txn).await?;
         let found = joined.responses.first().and_then(|op| match &op.response {
-            Some(Done::ResponseRange(range)) => range.kvs.first(),
+            Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
             _ => None,
         });
         let revision = match found {
             Some(kv) => kv.create_revision,
             None => joined.header.as_ref().map_or(0, |header| header.revision),
         };
-        let taken = found.map(|kv| kv.value.clone());
-        Ok(Waiter { key, revision, lease, taken, header: joined.header })
+        let existing_value = found.map(|kv| kv.value.clone());
+        Ok(Waiter { key, revision, lease, existing_value, header: joined.header })
     }
 
     /// Returns when the waiter is first in the queue. If the wait fails or is canceled, its key is deleted.
@@ -108,7 +108,7 @@ impl WaitQueue {
         queue.context.read_index().await?;
         let (first, at) = queue.find(KeyRange::Single(waiter.key.clone()), Bounds::default(), Order::None)?;
         if first.is_none_or(|kv| kv.create_revision != waiter.revision) {
-            return Err(Refusal::SessionExpired.into());
+            return Err(RequestError::SessionExpired.into());
         }
         let header = queue.context.shared.header(at);
         waiting.queue = None;
@@ -117,12 +117,12 @@ impl WaitQueue {
 
     /// Waits until all older keys are deleted. The local state suffices: it holds the waiter's key, so it has seen
     /// every older one.
-    async fn wait(&self, waiter: &Waiter) -> Result<(), Refusal> {
+    async fn wait(&self, waiter: &Waiter) -> Result<(), RequestError> {
         let older = Bounds { max_create: waiter.revision - 1, ..Bounds::default() };
         while let (Some(before), at) = self.find(self.keys(), older, Order::Descend)? {
-            match self.gone(before.key.clone(), at).await {
+            match self.wait_for_deletion(before.key.clone(), at).await {
                 // If the event was already compacted, look at the keys again.
-                Ok(()) | Err(Refusal::Compacted) => {}
+                Ok(()) | Err(RequestError::Compacted) => {}
                 Err(refusal) => return Err(refusal),
             }
         }
@@ -130,14 +130,14 @@ impl WaitQueue {
     }
 
     /// Waits for the deletion of a key that existed at the revision `at`.
-    async fn gone(&self, key: Bytes, at: i64) -> Result<(), Refusal> {
+    async fn wait_for_deletion(&self, key: Bytes, at: i64) -> Result<(), RequestError> {
         let mut end = InternalWatch::new(&self.context, KeyRange::Single(key), at + 1);
         while !end.next().await?.iter().any(Event::is_delete) {}
         Ok(())
     }
 
     /// Returns the oldest or newest of the keys by create revision, and the revision of the read.
-    fn find(&self, keys: KeyRange, bounds: Bounds, order: Order) -> Result<(Option<Arc<KeyValue>>, i64), Refusal> {
+    fn find(&self, keys: KeyRange, bounds: Bounds, order: Order) -> Result<(Option<Arc<KeyValue>>, i64), RequestError> {
         let state = self.context.shared.state.read();
         let range = Range { limit: 1, bounds, order, target: Target::Create, ..Range::of(keys) };
         let found = state.kv.range(&range)?;
@@ -145,7 +145,7 @@ impl WaitQueue {
     }
 
     /// Returns the first key in the queue, and the revision of the linearizable read.
-    pub async fn first(&self) -> Result<(Option<Arc<KeyValue>>, i64), Refusal> {
+    pub async fn first(&self) -> Result<(Option<Arc<KeyValue>>, i64), RequestError> {
         self.context.read_index().await?;
         self.check_readable()?;
         self.find(self.keys(), Bounds::default(), Order::Ascend)
@@ -157,8 +157,13 @@ impl WaitQueue {
     }
 
     /// Runs `change` if the key still has this create revision.
-    pub async fn change(&self, key: &Bytes, revision: i64, change: Request) -> Result<pb::TxnResponse, Status> {
-        self.txn(since(key, revision, change, None)).await
+    pub async fn run_if_unchanged(
+        &self,
+        key: &Bytes,
+        revision: i64,
+        change: Request,
+    ) -> Result<pb::TxnResponse, Status> {
+        self.txn(if_created_at(key, revision, change, None)).await
     }
 
     /// Retries deleting the waiter's key until that succeeds or its lease is gone, because the key blocks later
@@ -179,12 +184,12 @@ impl WaitQueue {
 
     pub async fn leave(&self, key: &Bytes, revision: i64) -> Result<pb::TxnResponse, Status> {
         let delete = pb::DeleteRangeRequest { key: key.clone(), ..pb::DeleteRangeRequest::default() };
-        self.change(key, revision, Request::RequestDeleteRange(delete)).await
+        self.run_if_unchanged(key, revision, Request::RequestDeleteRange(delete)).await
     }
 }
 
 /// Builds a transaction that compares a key's create revision.
-fn since(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) -> pb::TxnRequest {
+fn if_created_at(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) -> pb::TxnRequest {
     let compare = pb::Compare {
         key: key.clone(),
         result: CompareResult::Equal.into(),
@@ -197,7 +202,7 @@ fn since(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) ->
 }
 
 /// Returns the end of the key range for a prefix that ends in a slash.
-fn successor(prefix: &[u8]) -> Bytes {
+fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     *end.last_mut().expect("ends in a slash") += 1;
     end.into()
@@ -223,14 +228,14 @@ impl Drop for LeaveOnDrop {
 /// A watch that is used inside the server.
 pub struct InternalWatch {
     context: Context,
-    stream: Arc<hub::Stream>,
+    stream: Arc<watch_hub::Stream>,
     filter: Filter,
     next: i64,
 }
 
 impl InternalWatch {
     pub fn new(context: &Context, range: KeyRange, from: i64) -> InternalWatch {
-        let stream = Arc::new(hub::Stream::new(ConnectionId::default()));
+        let stream = Arc::new(watch_hub::Stream::new(ConnectionId::default()));
         context.shared.hub.register(range.clone(), &stream, WATCH);
         // There may already be events at or after `from`.
         stream.mark(WATCH, from);
@@ -239,15 +244,15 @@ impl InternalWatch {
     }
 
     /// Waits for the next events. The result may be empty.
-    pub async fn next(&mut self) -> Result<Vec<Event>, Refusal> {
+    pub async fn next(&mut self) -> Result<Vec<Event>, RequestError> {
         tokio::select! {
             () = self.stream.marked() => {}
-            () = self.context.drain.cancelled() => return Err(Refusal::Stopped),
+            () = self.context.drain.cancelled() => return Err(RequestError::Stopped),
         }
         // No event precedes the mark, so skip to it. Earlier revisions may be compacted.
         let marked = self.stream.take_marked().remove(&WATCH).unwrap_or(self.next);
         let from = self.next.max(marked);
-        let batch = self.context.shared.state.read().kv.history().read(from..i64::MAX, &self.filter, LIMITS)?;
+        let batch = self.context.shared.state.read().kv.history().read(from..i64::MAX, &self.filter, LIMITS, true)?;
         self.next = batch.next;
         if !batch.done {
             self.stream.mark(WATCH, self.next);
@@ -273,7 +278,7 @@ pub fn to_etcd_status(status: Status) -> Status {
 
 impl Context {
     /// Returns `lease`, or grants a new one if it is 0.
-    pub async fn session(&self, principal: &Principal, lease: i64) -> Result<i64, Status> {
+    pub async fn lease_or_grant(&self, principal: &Principal, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
         }

@@ -119,8 +119,8 @@ impl Jwt {
     }
 
     fn decode(&self, token: &str) -> Option<PresentedClaims> {
-        let shown: PresentedClaims = jsonwebtoken::decode(token, &self.verify, &self.validation).ok()?.claims;
-        shown.is_valid(now().as_secs_f64()).then_some(shown)
+        let claims: PresentedClaims = jsonwebtoken::decode(token, &self.verify, &self.validation).ok()?.claims;
+        claims.is_valid(now().as_secs_f64()).then_some(claims)
     }
 
     /// Issues a token for a user whose password was verified at the auth `revision`.
@@ -274,7 +274,7 @@ mod tests {
 
     /// The key was written by `openssl ecparam -genkey`.
     #[test]
-    fn a_key_may_be_of_the_older_form() {
+    fn a_sec1_private_key_is_accepted() {
         const KEYS: [(&str, &str); 2] = [
             (
                 "ES256",
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_counts_while_its_issuer_says_so() {
+    fn a_token_is_valid_only_within_its_time_claims() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         write_keys(dir.path(), "a.key", "a.pub");
         let jwt = load(dir.path(), "a.key", "a.pub").expect("a pair");

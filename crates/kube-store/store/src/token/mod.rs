@@ -47,7 +47,6 @@ fn parse_options(text: &str) -> Result<BTreeMap<&str, &str>> {
     Ok(options)
 }
 
-/// The tokens of this member.
 pub enum Tokens {
     Simple(Simple),
     Jwt(Jwt),

@@ -27,7 +27,7 @@ impl Simple {
     }
 
     /// Generates the random part of a new token.
-    pub fn draw() -> String {
+    pub fn random_part() -> String {
         let mut rng = rand::rng();
         (0..LETTERS).map(|_| char::from(rng.sample(rand::distr::Alphabetic))).collect()
     }
@@ -50,11 +50,11 @@ impl Simple {
         Some(found.user.clone())
     }
 
-    pub fn forget(&self, user: &str) {
+    pub fn revoke_user(&self, user: &str) {
         self.assigned.lock().retain(|_, token| token.user != user);
     }
 
-    pub fn forget_all(&self) {
+    pub fn revoke_all(&self) {
         self.assigned.lock().clear();
     }
 
@@ -81,16 +81,16 @@ mod tests {
         assert_eq!(tokens.user("b.2", at(10)), None);
         tokens.assign("d.4".to_owned(), "bob".to_owned(), at(20));
         assert_eq!(tokens.assigned.lock().len(), 2, "what ran out is dropped");
-        tokens.forget("ann");
+        tokens.revoke_user("ann");
         assert_eq!(tokens.user("a.1", at(20)), None);
         assert_eq!(tokens.user("d.4", at(20)).as_deref(), Some("bob"));
-        tokens.forget_all();
+        tokens.revoke_all();
         assert_eq!(tokens.user("d.4", at(20)), None);
     }
 
     #[test]
     fn a_token_tells_its_index() {
-        let token = format!("{}.{}", Simple::draw(), 42);
+        let token = format!("{}.{}", Simple::random_part(), 42);
         assert_eq!((Simple::index(&token), token.len()), (Some(42), LETTERS + 3));
         assert_eq!(Simple::index("nonsense"), None);
         assert_eq!(Simple::index("a.b"), None);

@@ -196,7 +196,7 @@ async fn only_root_administers() {
 }
 
 #[tokio::test]
-async fn a_right_that_is_taken_is_gone_at_once() {
+async fn a_revoked_permission_takes_effect_at_once() {
     let (server, mut root) = secured(&[]).await;
     let mut ann = server.client_as("ann", "ann's").await.expect("the right password");
     root.user_revoke_role("ann", "app").await.expect("granted before");

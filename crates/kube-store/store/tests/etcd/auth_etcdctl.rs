@@ -87,7 +87,7 @@ fn the_script_runs_against_this_store() {
 }
 
 #[test]
-fn etcd_says_the_same() {
+fn etcd_gives_the_same_output() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let etcd = Etcd::start(dir.path(), &["--bcrypt-cost", "4"]);
     check(|| etcd.etcdctl());

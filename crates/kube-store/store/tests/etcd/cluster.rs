@@ -365,7 +365,7 @@ async fn the_last_member_starts_without_those_that_were_removed() {
 /// Restores a snapshot of a cluster that had removed a member, while a member of that cluster still runs. Neither
 /// affects the new cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_cluster_is_another_one() {
+async fn a_restored_cluster_gets_a_new_id() {
     let mut cluster = Cluster::start(&[]);
     let mut client = cluster.client(0).await;
     put_with_retry(&mut client, "before", "1").await;

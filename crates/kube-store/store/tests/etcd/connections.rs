@@ -72,7 +72,7 @@ async fn small_requests_may_stay_buffered() {
 }
 
 #[tokio::test]
-async fn calls_given_up_are_counted_as_ended() {
+async fn canceled_calls_are_counted_as_handled() {
     const PATIENCE: Duration = Duration::from_millis(200);
     let server = Server::start(&[]);
     let mut client = server.client().await;

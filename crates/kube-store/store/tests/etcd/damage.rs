@@ -38,7 +38,7 @@ fn segments(wal: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_log_that_is_gone_is_missed_before_the_first_checkpoint() {
+async fn a_missing_wal_is_detected_before_the_first_checkpoint() {
     let server = left_behind("10000").await;
     let wal = server.path("data/member/wal");
     for path in fs::read_dir(&wal).expect("a log") {
@@ -211,7 +211,7 @@ async fn a_member_recovers_from_its_wal_alone() {
 }
 
 #[test]
-fn half_a_restore_is_no_member() {
+fn an_interrupted_restore_does_not_start() {
     let server = Server::new(&[]);
     fs::create_dir_all(server.path("data/member")).expect("writable");
     fs::write(server.path("data/member/restoring"), "").expect("writable");

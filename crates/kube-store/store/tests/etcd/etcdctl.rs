@@ -34,7 +34,7 @@ fn check(server: &Server, arguments: &str, input: &str, expected: &str) -> Strin
 }
 
 #[test]
-fn everything_an_operator_types() {
+fn common_etcdctl_commands_work() {
     need("etcdctl");
     let server = Server::start(&[]);
     let check = |arguments: &str, input: &str, expected: &str| check(&server, arguments, input, expected);

@@ -83,7 +83,7 @@ async fn a_transaction_is_a_compare_and_swap() {
 }
 
 #[tokio::test]
-async fn refusals_have_etcds_codes_and_words() {
+async fn errors_have_etcds_codes_and_messages() {
     let server = Server::start(&["--max-txn-ops", "2", "--max-request-bytes", "10000"]);
     let mut client = server.client().await;
     for n in 0..3 {
@@ -214,7 +214,7 @@ async fn the_quota_is_for_what_is_added() {
 
 /// The limit applies to the size of the entry that etcd would log. Above the transport's limit, the error is grpc-go's.
 #[tokio::test]
-async fn a_request_beyond_the_limits_is_refused_in_etcds_words() {
+async fn a_request_beyond_the_limits_gets_etcds_error() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let mut put = async |bytes: usize| client.put("k", vec![0; bytes], None).await;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::harness::{DEADLINE, Server, refusal};
 
 #[tokio::test]
-async fn a_lease_that_runs_out_takes_its_keys_in_one_revision() {
+async fn an_expired_lease_deletes_its_keys_in_one_revision() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let started = Instant::now();

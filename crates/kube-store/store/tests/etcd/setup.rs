@@ -79,7 +79,7 @@ fn get_through(mut stream: impl Read + Write, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_side_port_tells_health_and_metrics() {
+async fn the_metrics_port_serves_health_and_metrics() {
     let server = Server::start(&[]);
     server.client().await.put("key", "value", None).await.expect("a plain put");
     for path in ["/healthz", "/livez", "/readyz"] {
@@ -115,7 +115,7 @@ async fn the_side_port_tells_health_and_metrics() {
 }
 
 #[tokio::test]
-async fn the_client_port_tells_the_same_by_http1() {
+async fn the_client_port_serves_health_and_metrics_over_http1() {
     let server = Server::start(&[]);
     server.client().await.put("key", "value", None).await.expect("a plain put");
     let check = |path: &str, code: &str, words: &str| {

@@ -16,16 +16,16 @@ use crate::raft_node::Retention;
 use crate::raft_node::config::MAX_APPLIED_BYTES;
 use crate::raft_node::handle::Proposal;
 use crate::raft_node::input::Input;
-use crate::state::{Applied, State, conf_of};
+use crate::state::{State, conf_state_of};
+use raftlog::EntryId;
 
-/// An ID that no member has.
-const NOBODY: u64 = 999;
+const UNKNOWN_MEMBER: u64 = 999;
 /// An ID that no lease has.
 const NO_LEASE: i64 = 999;
 const SETTINGS: Settings = Settings {
     seed: 1,
     snapshot_count: 1_000,
-    kept: Retention { entries: 1_000, lacked: 1_000 },
+    retention: Retention { entries: 1_000, for_active_followers: 1_000 },
     max_applied_bytes: MAX_APPLIED_BYTES,
 };
 
@@ -36,7 +36,7 @@ fn settled(settings: Settings, size: u64) -> Result<Cluster, String> {
 }
 
 fn with_bug(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Result<Cluster, String> {
-    let mut cluster = Cluster::quiet(settings, size, bug);
+    let mut cluster = Cluster::without_faults(settings, size, bug);
     cluster.recover()?;
     Ok(cluster)
 }
@@ -61,12 +61,12 @@ fn steps(cluster: &mut Cluster, until: u64) -> Done {
 
 fn finish(mut cluster: Cluster) -> Done {
     cluster.recover()?;
-    cluster.judge().map(drop)
+    cluster.run_final_checks().map(drop)
 }
 
 /// etcd bug: a sole member responded before its entry was on disk.
 #[test]
-fn a_lone_member_loses_nothing_wherever_it_ends() -> Done {
+fn a_sole_member_loses_no_write_in_any_crash() -> Done {
     for delay in 0..40 {
         let mut cluster = settled(Settings { seed: delay, snapshot_count: 2, ..SETTINGS }, 1)?;
         for client in 0..3 {
@@ -108,7 +108,7 @@ fn the_revision_stays_when_a_compaction_is_interrupted() -> Done {
 
 /// etcd bug: a paused leader served requests after resuming, before it learned that it was deposed.
 #[test]
-fn a_leader_that_was_stopped_answers_nothing_old() -> Done {
+fn a_paused_leader_serves_no_stale_read() -> Done {
     for seed in 0..20 {
         let mut cluster = settled(Settings { seed, ..SETTINGS }, 3)?;
         let old = leader(&cluster);
@@ -138,7 +138,7 @@ fn renew(cluster: &mut Cluster, client: usize, n: usize, lease: i64) -> Done {
 
 /// A leader is paused for longer than a lease's TTL, while the next leader keeps renewing the lease. It resumes and
 /// checks for expired leases before it learns of the new leader.
-pub fn renewed_elsewhere(seed: u64, bug: Option<InjectedBug>) -> Done {
+pub fn renewed_by_successor(seed: u64, bug: Option<InjectedBug>) -> Done {
     let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let old = leader(&cluster);
     let id = cluster.members[old].id;
@@ -165,13 +165,13 @@ pub fn renewed_elsewhere(seed: u64, bug: Option<InjectedBug>) -> Done {
 }
 
 #[test]
-fn a_lease_that_is_renewed_elsewhere_goes_on() -> Done {
-    (0..20).try_for_each(|seed| renewed_elsewhere(seed, None))
+fn a_lease_renewed_by_the_next_leader_does_not_expire() -> Done {
+    (0..20).try_for_each(|seed| renewed_by_successor(seed, None))
 }
 
 /// A leader with a valid confirmation is paused, its successor revokes a lease, and the old leader is asked to renew
 /// it.
-pub fn ended_elsewhere(seed: u64, bug: Option<InjectedBug>) -> Done {
+pub fn revoked_by_successor(seed: u64, bug: Option<InjectedBug>) -> Done {
     let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let old = leader(&cluster);
     let (other, id) = ((old + 1) % 3, cluster.members[old].id);
@@ -194,13 +194,13 @@ pub fn ended_elsewhere(seed: u64, bug: Option<InjectedBug>) -> Done {
 }
 
 #[test]
-fn a_lease_that_was_ended_elsewhere_is_not_renewed() -> Done {
-    (0..20).try_for_each(|seed| ended_elsewhere(seed, None))
+fn a_lease_revoked_by_the_next_leader_is_not_renewed() -> Done {
+    (0..20).try_for_each(|seed| revoked_by_successor(seed, None))
 }
 
 /// A leader with a valid confirmation cannot apply entries, because its slow disk is still writing a membership change.
 /// The other members commit a lease's revocation and respond, and the leader is then asked to renew the lease.
-pub fn ended_while_the_disk_waits(seed: u64, bug: Option<InjectedBug>) -> Done {
+pub fn revoked_during_slow_sync(seed: u64, bug: Option<InjectedBug>) -> Done {
     let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let slow = leader(&cluster);
     let (other, id) = ((slow + 1) % 3, cluster.members[slow].id);
@@ -213,7 +213,7 @@ pub fn ended_while_the_disk_waits(seed: u64, bug: Option<InjectedBug>) -> Done {
     while !cluster.clients[0].is_idle() {
         cluster.step()?;
     }
-    remove(&mut cluster, slow, NOBODY)?;
+    remove(&mut cluster, slow, UNKNOWN_MEMBER)?;
     let revoke = (Request::LeaseRevoke { id: lease }, Op::LeaseRevoke(pb::LeaseRevokeRequest { id: lease }));
     let input = cluster.clients[1].submit(cluster.now, cluster.members[other].id, revoke);
     cluster.input(other, input)?;
@@ -236,21 +236,21 @@ pub fn ended_while_the_disk_waits(seed: u64, bug: Option<InjectedBug>) -> Done {
 }
 
 #[test]
-fn a_lease_that_was_ended_while_the_disk_waited_is_not_renewed() -> Done {
-    (0..20).try_for_each(|seed| ended_while_the_disk_waits(seed, None))
+fn a_lease_revoked_during_a_slow_sync_is_not_renewed() -> Done {
+    (0..20).try_for_each(|seed| revoked_during_slow_sync(seed, None))
 }
 
 /// Returns an anonymous command that changes nothing.
-fn nothing() -> Proposal {
+fn no_op_proposal() -> Proposal {
     let (answer, _answered) = tokio::sync::oneshot::channel();
     let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id: NO_LEASE });
-    Proposal { op, only_in: None, answer, _permit: permit() }
+    Proposal { op, required_term: None, answer, _permit: permit() }
 }
 
 fn remove(cluster: &mut Cluster, asked: usize, id: u64) -> Done {
     let (answer, _answered) = tokio::sync::oneshot::channel();
     let op = Op::MemberChange(of(Kind::Remove, id));
-    cluster.input(asked, Input::Propose(Proposal { op, only_in: None, answer, _permit: permit() }))
+    cluster.input(asked, Input::Propose(Proposal { op, required_term: None, answer, _permit: permit() }))
 }
 
 /// Past bug: Raft keeps no progress for a removed leader, and panicked when that leader's entries were acknowledged.
@@ -274,7 +274,7 @@ fn a_leader_removes_itself_with_writes_under_way() -> Done {
 
 /// Past bug: a follower that became the only member waited for messages and never ticked, so it never campaigned.
 #[test]
-fn the_last_one_leads() -> Done {
+fn the_last_member_becomes_the_leader() -> Done {
     let mut cluster = settled(SETTINGS, 2)?;
     let leads = leader(&cluster);
     let (gone, left) = (cluster.members[leads].id, 1 - leads);
@@ -289,7 +289,7 @@ fn the_last_one_leads() -> Done {
 
 /// One of two members is removed. A slow command follows the removal, and the remaining member defers it until its
 /// messages are sent. The removed member applies everything, and acknowledges a write that follows the slow command.
-pub fn parted(seed: u64, bug: Option<InjectedBug>) -> Done {
+pub fn remove_one_of_two(seed: u64, bug: Option<InjectedBug>) -> Done {
     let mut cluster = with_bug(Settings { seed, max_applied_bytes: 1, ..SETTINGS }, 2, bug)?;
     let left = leader(&cluster);
     let [id, gone] = [left, 1 - left].map(|n| cluster.members[n].id);
@@ -305,7 +305,7 @@ pub fn parted(seed: u64, bug: Option<InjectedBug>) -> Done {
         }
         // Keep proposing, so that it always has messages to send when it continues.
         if let Some(core) = &mut cluster.members[left].core {
-            core.take(Input::Propose(nothing())).map_err(|e| format!("{e:#}"))?;
+            core.take(Input::Propose(no_op_proposal())).map_err(|e| format!("{e:#}"))?;
         }
         if cluster.clients[3].is_idle() {
             let shared = cluster.members[left].shared.clone();
@@ -321,7 +321,7 @@ pub fn parted(seed: u64, bug: Option<InjectedBug>) -> Done {
 /// acknowledged.
 #[test]
 fn the_last_member_has_applied_all_acknowledged_writes() -> Done {
-    (0..100).try_for_each(|seed| parted(seed, None))
+    (0..100).try_for_each(|seed| remove_one_of_two(seed, None))
 }
 
 /// Checks that each entry is stored together with the commit index from before it.
@@ -360,8 +360,8 @@ fn snapshots_arrive(ends: &[u64]) -> Result<Member, String> {
     let core = member.core.as_mut().expect("started");
     for end in ends {
         let conf = ConfState { voters: vec![1, 10], ..ConfState::default() };
-        let state = State { conf, applied: Applied { index: *end, term: 2 }, ..State::default() };
-        let conf_state = Some(conf_of(&state.head()));
+        let state = State { conf, applied: EntryId { index: *end, term: 2 }, ..State::default() };
+        let conf_state = Some(conf_state_of(&state.head()));
         let metadata = Some(SnapshotMetadata { conf_state, index: *end, term: 2 });
         let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
         let mut message = Message { from: 1, to: 10, term: 2, snapshot, ..Message::default() };
@@ -390,7 +390,7 @@ fn no_election_before_a_snapshot_is_applied() -> Done {
     let core = member.core.as_mut().expect("started");
     let said = |e: anyhow::Error| format!("{e:#}");
     for job in std::mem::take(&mut core.effects).jobs {
-        core.take(Input::Checkpointed(raftlog::Mark { index: job.head.applied_index, term: 2 })).map_err(said)?;
+        core.take(Input::Checkpointed(raftlog::EntryId { index: job.head.applied_index, term: 2 })).map_err(said)?;
     }
     let mut message = Message { from: 1, to: 10, term: 2, ..Message::default() };
     message.set_msg_type(MessageType::MsgTimeoutNow);
@@ -409,7 +409,7 @@ fn no_election_before_a_snapshot_is_applied() -> Done {
 
 /// Past bug: writes during a leadership transfer failed with "no leader" or "leader changed".
 #[test]
-fn a_lead_that_is_handed_over_costs_no_write() -> Done {
+fn a_leadership_transfer_fails_no_write() -> Done {
     for seed in 0..20 {
         let mut cluster = settled(Settings { seed, ..SETTINGS }, 3)?;
         for turn in 0..4 {

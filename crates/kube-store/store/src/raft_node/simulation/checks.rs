@@ -119,7 +119,7 @@ impl Checks {
 }
 
 /// Checks that a vote or an acknowledgment is sent only after it is durable.
-pub fn promise(disk: &Disk, message: &Message) -> Result<(), String> {
+pub fn sent_after_sync(disk: &Disk, message: &Message) -> Result<(), String> {
     let (from, term) = (message.from, message.term);
     let (durable_term, vote) = disk.voted();
     // With a later term on disk, it can never vote in this term again.

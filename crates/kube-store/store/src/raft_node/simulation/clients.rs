@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use history::{
-    Answer, At, Compare, Delete, KeyValue, Keys, Operation, Outcome as Told, Put, Range, RangeAnswer, Relation,
-    Request, Target, Txn, TxnOp,
+    Answer, At, Compare, Delete, KeyValue, Keys, Operation, Outcome as ClientOutcome, Put, Range, RangeAnswer,
+    Relation, Request, Target, Txn, TxnOp,
 };
 use mvcc::KeyRange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::injected_bug::InjectedBug;
 use super::rng::Rng;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::pb::mvccpb;
-use crate::raft_node::handle::{Answer as Applied, Proposal};
+use crate::raft_node::handle::{Proposal, ProposalResult};
 use crate::raft_node::input::Input;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 use crate::state::Outcome;
 
 const KEYS: u64 = 6;
@@ -31,7 +31,7 @@ const MAX_THINK_TIME: u64 = 40;
 const LEASE_TTLS: [i64; 3] = [1, 2, 86_400];
 
 enum Waiting {
-    Write(oneshot::Receiver<Applied>),
+    Write(oneshot::Receiver<ProposalResult>),
     /// A read at the latest revision, or at one that the client has seen.
     Read(oneshot::Receiver<()>, Keys, At),
     Renewal(oneshot::Receiver<()>, i64),
@@ -55,7 +55,7 @@ pub struct Client {
     pending: Option<Pending>,
     pub next_at: u64,
     /// The members that have served this client as the sole member.
-    alone: BTreeSet<u64>,
+    sole_members: BTreeSet<u64>,
     pub bug: Option<InjectedBug>,
 }
 
@@ -76,16 +76,16 @@ fn wire_range(keys: &Keys) -> mvcc::Range {
         Keys::One(key) => KeyRange::Single(key.clone()),
         Keys::Prefix(prefix) => KeyRange::from_wire(prefix.clone(), Bytes::from_static(&[0])),
     };
-    mvcc::Range { keys, ..everything() }
+    mvcc::Range { keys, ..all_keys_range() }
 }
 
-pub fn everything() -> mvcc::Range {
+pub fn all_keys_range() -> mvcc::Range {
     let all =
         pb::RangeRequest { key: Bytes::from_static(&[0]), range_end: Bytes::from_static(&[0]), ..Default::default() };
     crate::convert::range(all).expect("a plain range")
 }
 
-pub fn shown(kv: &mvccpb::KeyValue) -> KeyValue {
+pub fn to_history(kv: &mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key.clone(),
         value: kv.value.clone(),
@@ -98,28 +98,28 @@ pub fn shown(kv: &mvccpb::KeyValue) -> KeyValue {
 
 fn range_answer(response: &pb::RangeResponse) -> Answer {
     let count = usize::try_from(response.count).expect("counts are small");
-    Answer::Range(RangeAnswer { kvs: response.kvs.iter().map(shown).collect(), count, more: response.more })
+    Answer::Range(RangeAnswer { kvs: response.kvs.iter().map(to_history).collect(), count, more: response.more })
 }
 
 /// Reads from a member's local state. The read is refused if its revision is compacted.
-pub fn read(shared: &Shared, keys: &Keys, at: At) -> Told {
+pub fn read(shared: &SharedState, keys: &Keys, at: At) -> ClientOutcome {
     let revision = if let At::Revision(at) = at { at } else { 0 };
     match shared.state.read().kv.range(&mvcc::Range { revision, ..wire_range(keys) }) {
         Ok(result) => {
             let response = crate::convert::range_response(&result);
             let revision = response.header.as_ref().map_or(0, |h| h.revision);
-            Told::Answered { revision, answer: range_answer(&response) }
+            ClientOutcome::Answered { revision, answer: range_answer(&response) }
         }
-        Err(error) => Told::Refused(error.to_string()),
+        Err(error) => ClientOutcome::Refused(error.to_string()),
     }
 }
 
 /// Renews a lease after a ReadIndex. A follower would forward the request, which is not simulated.
-fn renewed(shared: &Shared, id: i64) -> Told {
+fn renewed(shared: &SharedState, id: i64) -> ClientOutcome {
     let revision = shared.state.read().kv.revision();
-    match shared.renew_here(id) {
-        Ok(ttl_seconds) => Told::Answered { revision, answer: Answer::KeepAlive { ttl_seconds } },
-        Err(_) => Told::Unknown,
+    match shared.renew_locally(id) {
+        Ok(ttl_seconds) => ClientOutcome::Answered { revision, answer: Answer::KeepAlive { ttl_seconds } },
+        Err(_) => ClientOutcome::Unknown,
     }
 }
 
@@ -134,7 +134,7 @@ impl Client {
             newest: 0,
             pending: None,
             next_at: 1,
-            alone: BTreeSet::new(),
+            sole_members: BTreeSet::new(),
             bug,
         }
     }
@@ -151,7 +151,7 @@ impl Client {
     /// Handles a crash of the member that has the pending request, whose response may be lost.
     pub fn lose(&mut self, now: u64, member: u64) -> Option<Operation> {
         let pending = self.pending.take_if(|pending| pending.member == member)?;
-        Some(self.end(now, pending, Told::Unknown))
+        Some(self.end(now, pending, ClientOutcome::Unknown))
     }
 
     fn value(&mut self) -> Bytes {
@@ -164,12 +164,18 @@ impl Client {
     }
 
     /// Sends a request to a member. Returns the operation if it completes at once.
-    pub fn ask(&mut self, now: u64, member: u64, shared: &Shared, rng: &mut Rng) -> (Option<Input>, Option<Operation>) {
+    pub fn send_request(
+        &mut self,
+        now: u64,
+        member: u64,
+        shared: &SharedState,
+        rng: &mut Rng,
+    ) -> (Option<Input>, Option<Operation>) {
         self.next_at = now + rng.within(1..MAX_THINK_TIME);
         let (request, op) = match rng.within(0..20) {
             0..=6 => self.put(rng),
-            7..=10 => self.swap(rng),
-            11 => self.both(rng),
+            7..=10 => self.compare_and_swap(rng),
+            11 => self.put_two_keys(rng),
             12 => Self::delete(rng),
             14 if rng.percent(70) => self.lease(rng),
             13 | 14 => match rng.pick(&self.granted) {
@@ -197,15 +203,16 @@ impl Client {
         &mut self,
         now: u64,
         member: u64,
-        shared: &Shared,
+        shared: &SharedState,
         keys: Keys,
         at: At,
     ) -> (Option<Input>, Option<Operation>) {
-        let knew = self.bug == Some(InjectedBug::AloneForever) && self.alone.contains(&member);
-        if !shared.status.is_alone() && !knew {
+        let was_sole_member =
+            self.bug == Some(InjectedBug::SkipReadIndexAfterJoin) && self.sole_members.contains(&member);
+        if !shared.status.can_skip_read_index() && !was_sole_member {
             return (Some(self.linearizable(now, member, keys, at)), None);
         }
-        self.alone.insert(member);
+        self.sole_members.insert(member);
         let outcome = read(shared, &keys, at);
         let request = Request::Range(Range { keys, limit: 0 }, at);
         (None, Some(Operation { client: self.number, call: now, ret: now, request, outcome }))
@@ -222,7 +229,7 @@ impl Client {
     pub fn submit(&mut self, now: u64, member: u64, (request, op): (Request, Op)) -> Input {
         let (answer, answered) = oneshot::channel();
         self.pending = Some(Pending { member, call: now, request, waiting: Waiting::Write(answered) });
-        Input::Propose(Proposal { op, only_in: None, answer, _permit: permit() })
+        Input::Propose(Proposal { op, required_term: None, answer, _permit: permit() })
     }
 
     fn compact(&mut self, rng: &mut Rng) -> (Request, Op) {
@@ -260,10 +267,16 @@ impl Client {
     }
 
     /// Renews a lease as a leader does: a ReadIndex, and then the renewal.
-    pub fn renewal(&mut self, now: u64, member: u64, shared: &Shared, id: i64) -> (Option<Input>, Option<Operation>) {
+    pub fn renewal(
+        &mut self,
+        now: u64,
+        member: u64,
+        shared: &SharedState,
+        id: i64,
+    ) -> (Option<Input>, Option<Operation>) {
         if let Some(Ok(ttl_seconds)) = shared.renew_if_confirmed(id) {
             let revision = shared.state.read().kv.revision();
-            let outcome = Told::Answered { revision, answer: Answer::KeepAlive { ttl_seconds } };
+            let outcome = ClientOutcome::Answered { revision, answer: Answer::KeepAlive { ttl_seconds } };
             let request = Request::LeaseKeepAlive { id };
             return (None, Some(Operation { client: self.number, call: now, ret: now, request, outcome }));
         }
@@ -274,7 +287,7 @@ impl Client {
     }
 
     /// Writes two keys in one transaction, which no reader may see partly applied.
-    fn both(&mut self, rng: &mut Rng) -> (Request, Op) {
+    fn put_two_keys(&mut self, rng: &mut Rng) -> (Request, Op) {
         use pb::request_op::Request as Inner;
         let puts = [(key(0), self.value()), (key(1 + u32::from(rng.percent(50))), self.value())];
         let wire = |(key, value): &(Bytes, Bytes)| {
@@ -304,7 +317,7 @@ impl Client {
     }
 
     /// Writes as the API server does: a compare-and-swap that reads the key if it fails.
-    fn swap(&mut self, rng: &mut Rng) -> (Request, Op) {
+    fn compare_and_swap(&mut self, rng: &mut Rng) -> (Request, Op) {
         use pb::compare::{CompareResult, CompareTarget, TargetUnion};
         use pb::request_op::Request as Inner;
         let key = any_key(rng);
@@ -334,53 +347,54 @@ impl Client {
     }
 
     /// Returns the pending operation if its outcome is known. `shared` returns a member's state if it is running.
-    pub fn poll(&mut self, now: u64, shared: impl Fn(u64) -> Option<Arc<Shared>>) -> Option<Operation> {
+    pub fn poll(&mut self, now: u64, shared: impl Fn(u64) -> Option<Arc<SharedState>>) -> Option<Operation> {
         let pending = self.pending.as_mut()?;
-        let told = match &mut pending.waiting {
+        let client_outcome = match &mut pending.waiting {
             Waiting::Write(answered) => match answered.try_recv() {
-                Ok(Ok(outcome)) => Some(self::told(outcome)),
-                Ok(Err(refusal)) if is_final(refusal) => Some(Told::Refused(refusal.to_string())),
-                Ok(Err(_)) | Err(oneshot::error::TryRecvError::Closed) => Some(Told::Unknown),
+                Ok(Ok(outcome)) => Some(self::client_outcome(outcome)),
+                Ok(Err(refusal)) if is_final(refusal) => Some(ClientOutcome::Refused(refusal.to_string())),
+                Ok(Err(_)) | Err(oneshot::error::TryRecvError::Closed) => Some(ClientOutcome::Unknown),
                 Err(oneshot::error::TryRecvError::Empty) => None,
             },
             Waiting::Read(ready, keys, at) => match ready.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) if self.bug != Some(InjectedBug::ReadWithoutIndex) => None,
-                Err(oneshot::error::TryRecvError::Closed) => Some(Told::Unknown),
-                _ => Some(shared(pending.member).map_or(Told::Unknown, |shared| read(&shared, keys, *at))),
+                Err(oneshot::error::TryRecvError::Closed) => Some(ClientOutcome::Unknown),
+                _ => Some(shared(pending.member).map_or(ClientOutcome::Unknown, |shared| read(&shared, keys, *at))),
             },
             Waiting::Renewal(ready, id) => match ready.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => None,
-                Err(oneshot::error::TryRecvError::Closed) => Some(Told::Unknown),
-                Ok(()) => Some(shared(pending.member).map_or(Told::Unknown, |shared| renewed(&shared, *id))),
+                Err(oneshot::error::TryRecvError::Closed) => Some(ClientOutcome::Unknown),
+                Ok(()) => Some(shared(pending.member).map_or(ClientOutcome::Unknown, |shared| renewed(&shared, *id))),
             },
         };
-        let told = told.or_else(|| (now > pending.call + TIMEOUT).then_some(Told::Unknown))?;
+        let client_outcome =
+            client_outcome.or_else(|| (now > pending.call + TIMEOUT).then_some(ClientOutcome::Unknown))?;
         let pending = self.pending.take()?;
-        Some(self.end(now, pending, told))
+        Some(self.end(now, pending, client_outcome))
     }
 
-    fn end(&mut self, now: u64, pending: Pending, outcome: Told) -> Operation {
+    fn end(&mut self, now: u64, pending: Pending, outcome: ClientOutcome) -> Operation {
         let Pending { call, request, .. } = pending;
         let operation = Operation { client: self.number, call, ret: now, request, outcome };
-        self.learn(&operation);
+        self.record_outcome(&operation);
         operation
     }
 
-    fn learn(&mut self, operation: &Operation) {
+    fn record_outcome(&mut self, operation: &Operation) {
         let lease = match &operation.request {
             Request::Put(put) => put.lease,
             Request::LeaseKeepAlive { id } => *id,
             _ => 0,
         };
         let gone = match &operation.outcome {
-            Told::Refused(why) => *why == Refusal::LeaseNotFound.to_string(),
-            Told::Answered { answer, .. } => matches!(answer, Answer::KeepAlive { ttl_seconds: 0 }),
-            Told::Unknown => false,
+            ClientOutcome::Refused(why) => *why == RequestError::LeaseNotFound.to_string(),
+            ClientOutcome::Answered { answer, .. } => matches!(answer, Answer::KeepAlive { ttl_seconds: 0 }),
+            ClientOutcome::Unknown => false,
         };
         if gone {
             self.granted.retain(|known| *known != lease);
         }
-        let Told::Answered { revision, answer } = &operation.outcome else { return };
+        let ClientOutcome::Answered { revision, answer } = &operation.outcome else { return };
         self.newest = self.newest.max(*revision);
         if let Request::LeaseGrant { id, .. } = operation.request {
             self.granted.push(id);
@@ -418,23 +432,28 @@ fn compaction(revision: i64) -> (Request, Op) {
     (Request::Compact { revision }, Op::Compaction(pb::CompactionRequest { revision, physical: false }))
 }
 
-fn done(revision: i64) -> Told {
-    Told::Answered { revision, answer: Answer::Done }
+fn done(revision: i64) -> ClientOutcome {
+    ClientOutcome::Answered { revision, answer: Answer::Done }
 }
 
 /// Returns whether the error guarantees that the request was not applied and never will be.
-fn is_final(refusal: Refusal) -> bool {
-    use Refusal::{Compacted, FutureRevision, LeaseExists, LeaseNotFound, NoLeader};
+fn is_final(refusal: RequestError) -> bool {
+    use RequestError::{Compacted, FutureRevision, LeaseExists, LeaseNotFound, NoLeader};
     matches!(refusal, Compacted | FutureRevision | LeaseExists | LeaseNotFound | NoLeader)
 }
 
-fn told(outcome: Outcome) -> Told {
+fn client_outcome(outcome: Outcome) -> ClientOutcome {
     let revision = |header: &Option<pb::ResponseHeader>| header.as_ref().map_or(0, |h| h.revision);
     match outcome {
-        Outcome::Put(r) => Told::Answered { revision: revision(&r.header), answer: Answer::Put { prev_kv: None } },
+        Outcome::Put(r) => {
+            ClientOutcome::Answered { revision: revision(&r.header), answer: Answer::Put { prev_kv: None } }
+        }
         Outcome::DeleteRange(r) => {
             let deleted = usize::try_from(r.deleted).expect("counts are small");
-            Told::Answered { revision: revision(&r.header), answer: Answer::Delete { deleted, prev_kvs: Vec::new() } }
+            ClientOutcome::Answered {
+                revision: revision(&r.header),
+                answer: Answer::Delete { deleted, prev_kvs: Vec::new() },
+            }
         }
         Outcome::Txn(r) => {
             use pb::response_op::Response as Inner;
@@ -443,7 +462,10 @@ fn told(outcome: Outcome) -> Told {
                 _ => Answer::Put { prev_kv: None },
             };
             let answers = r.responses.iter().map(answer).collect();
-            Told::Answered { revision: revision(&r.header), answer: Answer::Txn { succeeded: r.succeeded, answers } }
+            ClientOutcome::Answered {
+                revision: revision(&r.header),
+                answer: Answer::Txn { succeeded: r.succeeded, answers },
+            }
         }
         Outcome::LeaseGrant(r) => done(revision(&r.header)),
         Outcome::LeaseRevoke(r) => done(revision(&r.header)),

@@ -34,10 +34,10 @@ const WATCHERS: u32 = 3;
 const FAULT_PERIOD: u64 = 6_000;
 const RECOVERY: u64 = 30_000;
 /// The odds of a crash (one in this many), at frequent steps and at rare ones.
-const OFTEN: u64 = 4_000;
-const SELDOM: u64 = 25;
+const FREQUENT_STEP_ODDS: u64 = 4_000;
+const RARE_STEP_ODDS: u64 = 25;
 /// The time that messages take to leave before a slow command is applied.
-const SENDING: Range<u64> = 1..30;
+const SEND_DELAY: Range<u64> = 1..30;
 
 pub struct Cluster {
     pub settings: Settings,
@@ -55,7 +55,7 @@ pub struct Cluster {
     /// Whether faults are injected.
     pub faulty: bool,
     /// Whether clients send requests.
-    pub asking: bool,
+    pub sends_requests: bool,
     pub next_fault: u64,
     /// Whether members reject messages from removed members.
     refuses_removed: bool,
@@ -63,9 +63,9 @@ pub struct Cluster {
     pub stats: Stats,
 }
 
-fn founded(ids: &[u64]) -> State {
+fn bootstrapped(ids: &[u64]) -> State {
     let member = |id: &u64| pb::Member { id: *id, name: format!("m{id}"), ..pb::Member::default() };
-    State::founded(Bootstrap { cluster_id: CLUSTER_ID, member_id: 0, members: ids.iter().map(member).collect() })
+    State::bootstrapped(Bootstrap { cluster_id: CLUSTER_ID, member_id: 0, members: ids.iter().map(member).collect() })
 }
 
 impl Cluster {
@@ -78,11 +78,12 @@ impl Cluster {
         };
         let entries = rng.within(0..80);
         // In half of the runs, active followers get no extra entries kept.
-        let kept = Retention { entries, lacked: if rng.percent(50) { entries } else { rng.within(0..400) } };
+        let retention =
+            Retention { entries, for_active_followers: if rng.percent(50) { entries } else { rng.within(0..400) } };
         let snapshot_count = rng.within(5..60);
         let max_applied_bytes = if rng.percent(50) { rng.within(1..500) } else { MAX_APPLIED_BYTES };
-        let settings = Settings { seed, snapshot_count, kept, max_applied_bytes };
-        let mut cluster = Cluster::quiet(settings, size, bug);
+        let settings = Settings { seed, snapshot_count, retention, max_applied_bytes };
+        let mut cluster = Cluster::without_faults(settings, size, bug);
         // In some runs, the membership never changes.
         cluster.operator.next_at = if rng.percent(80) { rng.within(100..1_500) } else { u64::MAX };
         cluster.refuses_removed = rng.percent(75);
@@ -94,18 +95,18 @@ impl Cluster {
             .collect();
         cluster.network.unreliable = true;
         cluster.faulty = true;
-        cluster.asking = true;
+        cluster.sends_requests = true;
         cluster.rng = rng;
         cluster
     }
 
     /// Creates a cluster without faults, whose clients send no requests by themselves.
-    pub fn quiet(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Cluster {
+    pub fn without_faults(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Cluster {
         let ids: Vec<u64> = (1..=size).collect();
         Cluster {
             settings,
             now: 0,
-            members: ids.iter().map(|id| Member::new(*id, founded(&ids), 0, bug)).collect(),
+            members: ids.iter().map(|id| Member::new(*id, bootstrapped(&ids), 0, bug)).collect(),
             network: Network::new(bug),
             clients: (0..CLIENTS).map(|n| Client::new(n, bug)).collect(),
             watchers: Vec::new(),
@@ -114,7 +115,7 @@ impl Cluster {
             checks_internals: true,
             operator: Operator::new(u64::MAX),
             faulty: false,
-            asking: false,
+            sends_requests: false,
             next_fault: 0,
             refuses_removed: true,
             bug,
@@ -128,18 +129,18 @@ impl Cluster {
             self.step()?;
         }
         self.recover()?;
-        self.judge()
+        self.run_final_checks()
     }
 
     /// Stops injecting faults, and runs until the cluster has recovered.
     pub fn recover(&mut self) -> Result<(), String> {
-        (self.faulty, self.asking, self.network.unreliable) = (false, false, false);
+        (self.faulty, self.sends_requests, self.network.unreliable) = (false, false, false);
         self.operator.next_at = u64::MAX;
         self.network.heal();
         let now = self.now;
         for member in &mut self.members {
             (member.paused_until, member.slow_until, member.full_until) = (0, 0, 0);
-            if member.core.is_none() && !member.expelled {
+            if member.core.is_none() && !member.knows_removal {
                 member.start_at = Some(now);
             }
         }
@@ -178,14 +179,14 @@ impl Cluster {
         while let Some(packet) = self.network.arrived(self.now) {
             self.deliver(packet)?;
         }
-        for announced in self.network.take_broken() {
-            self.answer_snapshot(&announced, false)?;
+        for announced in self.network.take_lost_snapshots() {
+            self.report_snapshot(&announced, false)?;
         }
         for n in 0..self.members.len() {
-            self.let_time_pass(n)?;
+            self.run_timers(n)?;
         }
         self.poll_clients();
-        self.ask()?;
+        self.send_request()?;
         self.operate()?;
         self.watch();
         Ok(())
@@ -193,7 +194,7 @@ impl Cluster {
 
     fn next_event(&self) -> u64 {
         let members = self.members.iter().map(|m| m.next_event(self.now)).min().unwrap_or(u64::MAX);
-        let clients = self.clients.iter().filter(|c| self.asking || !c.is_idle()).map(Client::next_event).min();
+        let clients = self.clients.iter().filter(|c| self.sends_requests || !c.is_idle()).map(Client::next_event).min();
         let network = self.network.next_arrival().unwrap_or(u64::MAX);
         let fault = if self.faulty { self.next_fault } else { u64::MAX };
         // Advance at most 100 ms, so that recovery is noticed even without events.
@@ -210,7 +211,7 @@ impl Cluster {
         let member = &mut self.members[n];
         if member.core.is_none() {
             return match packet {
-                Packet::Snapshot(outgoing) => self.answer_snapshot(&outgoing.message, false),
+                Packet::Snapshot(outgoing) => self.report_snapshot(&outgoing.message, false),
                 Packet::Message(_) => Ok(()),
             };
         }
@@ -221,7 +222,7 @@ impl Cluster {
         }
         if self.refuses_removed && member.has_removed(from) {
             self.stats.count("removed members refused");
-            self.expel(from);
+            self.stop_removed(from);
             return Ok(());
         }
         match packet {
@@ -238,12 +239,12 @@ impl Cluster {
                 let state = State::restore(captured.head.clone(), records).map_err(|e| e.to_string())?;
                 self.stats.count("snapshots");
                 self.input(n, Input::Snapshot(outgoing.message.clone(), state.into()))?;
-                self.answer_snapshot(&outgoing.message, true)
+                self.report_snapshot(&outgoing.message, true)
             }
         }
     }
 
-    fn answer_snapshot(&mut self, announced: &Message, arrived: bool) -> Result<(), String> {
+    fn report_snapshot(&mut self, announced: &Message, arrived: bool) -> Result<(), String> {
         match self.position(announced.from) {
             Some(sender) => self.input(sender, Input::SnapshotSent { to: announced.to, term: announced.term, arrived }),
             None => Ok(()),
@@ -264,18 +265,18 @@ impl Cluster {
         self.drive(n)
     }
 
-    fn let_time_pass(&mut self, n: usize) -> Result<(), String> {
+    fn run_timers(&mut self, n: usize) -> Result<(), String> {
         let now = self.now;
         let member = &mut self.members[n];
         if member.start_at.is_some_and(|at| at <= now) && member.core.is_none() {
             return self.start(n);
         }
-        if !member.hears(now) {
+        if !member.is_running(now) {
             return Ok(());
         }
-        if member.leaves_at.take_if(|at| *at <= now).is_some() {
+        if member.exits_at.take_if(|at| *at <= now).is_some() {
             let id = member.id;
-            self.expel(id);
+            self.stop_removed(id);
             return Ok(());
         }
         if member.stop_at.take_if(|at| *at <= now).is_some() {
@@ -300,7 +301,7 @@ impl Cluster {
         self.members[n].start(self.now, self.settings, &mut self.rng)?;
         self.set_lease_clocks();
         let known = self.members[n].shared.state.read().member_list();
-        self.notice(&known);
+        self.start_new_members(&known);
         Ok(())
     }
 
@@ -314,7 +315,7 @@ impl Cluster {
             return self.fail(n, "no space left on device");
         }
         let synced = member.disk.finish_sync();
-        if self.crashes(n, "crash: synced, nobody knows yet", OFTEN / 4) {
+        if self.crashes(n, "crash: synced, nobody knows yet", FREQUENT_STEP_ODDS / 4) {
             return Ok(());
         }
         self.begin_sync(n);
@@ -342,15 +343,15 @@ impl Cluster {
             self.stats.count("disks full");
             return self.fail(n, "the checkpoint cannot be written");
         }
-        if self.crashes(n, "crash: in a checkpoint", SELDOM) {
+        if self.crashes(n, "crash: in a checkpoint", RARE_STEP_ODDS) {
             return Ok(());
         }
         let saved = self.members[n].disk.finish_checkpoint();
-        if self.crashes(n, "crash: checkpoint saved, log not cut", SELDOM) {
+        if self.crashes(n, "crash: checkpoint saved, log not cut", RARE_STEP_ODDS) {
             return Ok(());
         }
         match saved {
-            Some(mark) => self.input(n, Input::Checkpointed(mark)),
+            Some(entry_id) => self.input(n, Input::Checkpointed(entry_id)),
             None => Ok(()),
         }
     }
@@ -369,7 +370,7 @@ impl Cluster {
         let member = &mut self.members[n];
         member.inbox.drain(..).for_each(|packet| self.network.lose(&packet));
         member.crash(&mut self.rng);
-        member.start_at = (!member.expelled).then(|| self.now + self.rng.within(10..800));
+        member.start_at = (!member.knows_removal).then(|| self.now + self.rng.within(10..800));
         let id = member.id;
         for client in &mut self.clients {
             // A response that was already produced may or may not have been sent.
@@ -390,14 +391,14 @@ impl Cluster {
     }
 
     /// Permanently stops a member that knows that it was removed.
-    fn expel(&mut self, id: u64) {
-        let Some(n) = self.position(id).filter(|n| self.members[*n].hears(self.now)) else { return };
+    fn stop_removed(&mut self, id: u64) {
+        let Some(n) = self.position(id).filter(|n| self.members[*n].is_running(self.now)) else { return };
         self.stats.count("removed members gone");
-        self.members[n].expelled = true;
+        self.members[n].knows_removal = true;
         self.crash(n);
     }
 
-    /// Drives the core, and carries out its effects.
+    /// Drives the core, and executes its effects.
     pub fn drive(&mut self, n: usize) -> Result<(), String> {
         let member = &mut self.members[n];
         if member.sends_until > self.now {
@@ -415,16 +416,16 @@ impl Cluster {
         self.stats.add("checkpoints too far behind", u64::from(core.checkpoints.is_behind()));
         let mut effects = std::mem::take(&mut core.effects);
         if core.has_deferred() {
-            member.sends_until = self.now + self.rng.within(SENDING);
+            member.sends_until = self.now + self.rng.within(SEND_DELAY);
             member.drive_at = Some(member.sends_until);
         }
-        if self.bug == Some(InjectedBug::SureWhenBehind) {
+        if self.bug == Some(InjectedBug::RenewBeforeApply) {
             member.shared.lessor.set_behind(false);
         }
-        if self.bug == Some(InjectedBug::AloneTooSoon) {
+        if self.bug == Some(InjectedBug::SkipReadIndexBeforeApply) {
             let of_this_term = member.shared.state.read().applied.term == core.node.raft.term;
             let is_sole_leader = is_sole_member(&core.node.raft) && core.node.raft.state == StateRole::Leader;
-            member.shared.status.set_alone(is_sole_leader && of_this_term);
+            member.shared.status.set_can_skip_read_index(is_sole_leader && of_this_term);
         }
         if self.bug == Some(InjectedBug::SendBeforeSync) {
             effects.messages.extend(core.durability.drain_held());
@@ -433,29 +434,31 @@ impl Cluster {
         member.fix_timeout(self.settings);
         self.checks.member(&mut self.members[n])?;
         let leading = self.members[n].leading();
-        let led = std::mem::replace(&mut self.members[n].led, leading);
-        let went_on = led.zip(leading).is_some_and(|(led, leads)| led.0 == leads.0 && led.1 < leads.1);
-        if let (Some(before), Some(after), true) = (&before, &after, went_on) {
+        let last_leader_state = std::mem::replace(&mut self.members[n].last_leader_state, leading);
+        let commit_advanced = last_leader_state
+            .zip(leading)
+            .is_some_and(|(last_leader_state, leads)| last_leader_state.0 == leads.0 && last_leader_state.1 < leads.1);
+        if let (Some(before), Some(after), true) = (&before, &after, commit_advanced) {
             self.checks.committed(&self.members[n], &self.members, [before, after])?;
         }
-        self.carry_out(n, effects)?;
+        self.execute_effects(n, effects)?;
         if done { self.end(n) } else { Ok(()) }
     }
 
-    /// Carries out effects in the same order as the real node. The member may crash between any two steps.
-    fn carry_out(&mut self, n: usize, effects: Effects) -> Result<(), String> {
-        if self.crashes(n, "crash: decided and applied, nothing sent", OFTEN) {
+    /// Executes effects in the same order as the real node. The member may crash between any two steps.
+    fn execute_effects(&mut self, n: usize, effects: Effects) -> Result<(), String> {
+        if self.crashes(n, "crash: decided and applied, nothing sent", FREQUENT_STEP_ODDS) {
             return Ok(());
         }
         if let Some(members) = effects.members {
-            self.notice(&members);
+            self.start_new_members(&members);
         }
         for message in effects.messages {
             if self.checks_internals {
-                checks::promise(&self.members[n].disk, &message)?;
+                checks::sent_after_sync(&self.members[n].disk, &message)?;
             }
             self.network.send(self.now, Packet::Message(message), &mut self.rng);
-            if self.crashes(n, "crash: between two messages", 2 * OFTEN) {
+            if self.crashes(n, "crash: between two messages", 2 * FREQUENT_STEP_ODDS) {
                 return Ok(());
             }
         }
@@ -463,62 +466,65 @@ impl Cluster {
         effects.deliveries.into_iter().for_each(|delivery| delivery.deliver(&core.shared.hub));
         for outgoing in effects.snapshots {
             self.network.send(self.now, Packet::Snapshot(outgoing), &mut self.rng);
-            if self.crashes(n, "crash: snapshot sent", SELDOM) {
+            if self.crashes(n, "crash: snapshot sent", RARE_STEP_ODDS) {
                 return Ok(());
             }
         }
         let writes = !effects.writes.is_empty();
         for write in effects.writes {
-            if self.crashes(n, "crash: sent, not written", OFTEN / 2) {
+            if self.crashes(n, "crash: sent, not written", FREQUENT_STEP_ODDS / 2) {
                 return Ok(());
             }
             self.members[n].disk.write(write);
         }
-        if writes && self.crashes(n, "crash: written, not synced", OFTEN / 2) {
+        if writes && self.crashes(n, "crash: written, not synced", FREQUENT_STEP_ODDS / 2) {
             return Ok(());
         }
         for job in effects.jobs {
-            if job.whole && self.crashes(n, "crash: snapshot taken, not saved", SELDOM / 2) {
+            if job.is_full && self.crashes(n, "crash: snapshot taken, not saved", RARE_STEP_ODDS / 2) {
                 return Ok(());
             }
             self.members[n].disk.begin_checkpoint(job);
             self.members[n].saved_at = Some(self.now + self.rng.within(1..100));
         }
-        if effects.removed && self.members[n].leaves_at.is_none() {
-            self.members[n].leaves_at = Some(self.now + REMOVED_GRACE);
+        if effects.removed && self.members[n].exits_at.is_none() {
+            self.members[n].exits_at = Some(self.now + REMOVED_GRACE);
         }
         self.begin_sync(n);
         self.inject_early_sync(n)
     }
 
-    /// For the mutants that do not wait for the disk, reports a write or a checkpoint as durable too early.
+    /// For the injected bugs that do not wait for the disk, reports a write or a checkpoint as durable too early.
     fn inject_early_sync(&mut self, n: usize) -> Result<(), String> {
         let disk = &self.members[n].disk;
         let input = match self.bug {
-            Some(InjectedBug::AnswerBeforeSync) => disk.newest_unsynced().map(|number| Input::Persisted { number }),
-            Some(InjectedBug::CheckpointBeforeSync) => disk.promised_checkpoint().map(Input::Checkpointed),
+            Some(InjectedBug::CommitBeforeSync) => disk.newest_unsynced().map(|number| Input::Persisted { number }),
+            Some(InjectedBug::CheckpointBeforeSync) => disk.pending_checkpoint().map(Input::Checkpointed),
             _ => None,
         };
         let Some(core) = &mut self.members[n].core else { return Ok(()) };
-        let news = match &input {
+        let is_new = match &input {
             Some(Input::Persisted { number }) => *number > core.durability.last_synced(),
             Some(_) => core.checkpoints.is_in_progress(),
             None => false,
         };
         match input {
-            Some(input) if news => self.input(n, input),
+            Some(input) if is_new => self.input(n, input),
             _ => Ok(()),
         }
     }
 
     /// Starts newly added members, with an empty state.
-    fn notice(&mut self, members: &[pb::Member]) {
+    fn start_new_members(&mut self, members: &[pb::Member]) {
         for member in members {
             if self.position(member.id).is_none() {
                 self.stats.count("members joined");
-                let founds = self.bug == Some(InjectedBug::JoinerFounds);
-                let state =
-                    if founds { founded(&[member.id]) } else { State { cluster_id: CLUSTER_ID, ..State::default() } };
+                let bootstraps = self.bug == Some(InjectedBug::JoinerBootstraps);
+                let state = if bootstraps {
+                    bootstrapped(&[member.id])
+                } else {
+                    State { cluster_id: CLUSTER_ID, ..State::default() }
+                };
                 let start_at = self.now + self.rng.within(1..300);
                 self.members.push(Member::new(member.id, state, start_at, self.bug));
             }
@@ -533,20 +539,20 @@ impl Cluster {
         }
     }
 
-    fn ask(&mut self) -> Result<(), String> {
+    fn send_request(&mut self) -> Result<(), String> {
         for c in 0..self.clients.len() {
             let client = &self.clients[c];
-            if !self.asking || !client.is_idle() || client.next_at > self.now {
+            if !self.sends_requests || !client.is_idle() || client.next_at > self.now {
                 continue;
             }
             let n = self.rng.index(self.members.len());
             let member = &self.members[n];
-            if !member.hears(self.now) {
+            if !member.is_running(self.now) {
                 self.clients[c].next_at = self.now + self.rng.within(1..10);
                 continue;
             }
             let (id, shared) = (member.id, member.shared.clone());
-            let (input, at_once) = self.clients[c].ask(self.now, id, &shared, &mut self.rng);
+            let (input, at_once) = self.clients[c].send_request(self.now, id, &shared, &mut self.rng);
             self.history.operations.extend(at_once);
             if let Some(input) = input {
                 self.input(n, input)?;
@@ -560,7 +566,7 @@ impl Cluster {
             return Ok(());
         }
         let n = self.rng.index(self.members.len());
-        if !self.members[n].hears(self.now) {
+        if !self.members[n].is_running(self.now) {
             self.operator.next_at = self.now + 10;
             return Ok(());
         }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mvcc::{KeyValue, Revision};
-use raftlog::{Entry, HardState, Mark, Recovered};
+use raftlog::{Entry, EntryId, HardState, Recovered};
 
 use super::injected_bug::InjectedBug;
 use crate::pb::kvraft::Head;
-use crate::raft_node::effects::{Job, Write};
+use crate::raft_node::effects::{CheckpointJob, Write};
 use crate::raft_node::log_writer::to_log;
 use crate::state::State;
 
@@ -16,7 +16,7 @@ use crate::state::State;
 #[derive(Default, Clone)]
 struct Log {
     hard_state: HardState,
-    mark: Mark,
+    entry_id: EntryId,
     entries: Vec<Entry>,
 }
 
@@ -33,12 +33,12 @@ impl Log {
                 let commit = if bug == Some(InjectedBug::ForgetCommit) { commit } else { hard_state.commit };
                 self.hard_state = HardState { term: hard_state.term.max(term), vote, commit };
             }
-            Write::Cut(mark) => {
-                self.mark = mark;
-                self.entries.retain(|entry| entry.index > mark.index);
+            Write::Truncate(entry_id) => {
+                self.entry_id = entry_id;
+                self.entries.retain(|entry| entry.index > entry_id.index);
             }
-            Write::Jump(mark) => {
-                self.mark = mark;
+            Write::Reset(entry_id) => {
+                self.entry_id = entry_id;
                 self.entries.clear();
             }
         }
@@ -53,13 +53,13 @@ pub struct Disk {
     /// Writes that are not durable yet. The first `syncing` of them are being synced.
     unsynced: Vec<Write>,
     syncing: usize,
-    job: Option<Job>,
+    job: Option<CheckpointJob>,
     pub bug: Option<InjectedBug>,
 }
 
 impl Disk {
     pub fn new(state: &State, bug: Option<InjectedBug>) -> Disk {
-        let log = Log { mark: state.applied.into(), ..Log::default() };
+        let log = Log { entry_id: state.applied, ..Log::default() };
         Disk { log, head: Some(state.head()), bug, ..Disk::default() }
     }
 
@@ -84,7 +84,7 @@ impl Disk {
     /// Completes the sync, and returns the number of the newest `Ready` in it.
     pub fn finish_sync(&mut self) -> Option<u64> {
         let syncing = std::mem::take(&mut self.syncing);
-        if self.bug == Some(InjectedBug::LyingDisk) {
+        if self.bug == Some(InjectedBug::IncompleteSync) {
             // Half of the writes reach the disk only with the next sync.
             let synced = newest(&self.unsynced[..syncing]);
             self.drain(syncing / 2);
@@ -101,27 +101,27 @@ impl Disk {
         }
     }
 
-    pub fn begin_checkpoint(&mut self, job: Job) {
+    pub fn begin_checkpoint(&mut self, job: CheckpointJob) {
         if self.bug == Some(InjectedBug::CheckpointBeforeSync) {
             // The previous checkpoint, which was reported too early, becomes durable now.
             self.finish_checkpoint();
         }
         assert!(self.job.is_none(), "one checkpoint after the other");
-        if self.bug == Some(InjectedBug::CutBeforeCheckpoint) && !job.whole {
-            self.log.write(Write::Cut(mark_of(&job)), self.bug);
+        if self.bug == Some(InjectedBug::TruncateBeforeCheckpoint) && !job.is_full {
+            self.log.write(Write::Truncate(entry_id_of(&job)), self.bug);
         }
         self.job = Some(job);
     }
 
     /// Returns the position of the checkpoint in progress.
-    pub fn promised_checkpoint(&self) -> Option<Mark> {
-        self.job.as_ref().map(mark_of)
+    pub fn pending_checkpoint(&self) -> Option<EntryId> {
+        self.job.as_ref().map(entry_id_of)
     }
 
-    pub fn finish_checkpoint(&mut self) -> Option<Mark> {
+    pub fn finish_checkpoint(&mut self) -> Option<EntryId> {
         let job = self.job.take()?;
-        let mark = mark_of(&job);
-        if job.whole {
+        let entry_id = entry_id_of(&job);
+        if job.is_full {
             self.records.clear();
         }
         self.records.extend(job.changes.written.iter().map(|(at, record)| (*at, record.load())));
@@ -129,7 +129,7 @@ impl Disk {
             self.records.remove(gone);
         }
         self.head = Some(job.head);
-        Some(mark)
+        Some(entry_id)
     }
 
     /// Simulates a crash in which `kept` unsynced writes survive, and the checkpoint in progress if
@@ -159,7 +159,7 @@ impl Disk {
     }
 
     pub fn last_index(&self) -> u64 {
-        let last = self.log.entries.last().map_or(self.log.mark.index, |entry| entry.index);
+        let last = self.log.entries.last().map_or(self.log.entry_id.index, |entry| entry.index);
         last.max(self.checkpointed())
     }
 
@@ -184,35 +184,43 @@ impl Disk {
         let records = self.records.iter().map(|(at, kv)| (*at, KeyValue::clone(kv)));
         let state = State::restore(head, records).map_err(|error| error.to_string())?;
         let applied = state.applied;
-        if self.log.mark.index > applied.index {
+        if self.log.entry_id.index > applied.index {
             return Err(format!(
                 "the log was cut behind {}, the checkpoint ends at {}",
-                self.log.mark.index, applied.index
+                self.log.entry_id.index, applied.index
             ));
         }
-        let last = self.log.entries.last().map_or(self.log.mark.index, |e| e.index);
+        let last = self.log.entries.last().map_or(self.log.entry_id.index, |e| e.index);
         if last < applied.index {
             if !self.head.as_ref().is_some_and(|head| head.installed) {
                 return Err(format!("the log ends at {last}, the checkpoint has {}", applied.index));
             }
-            self.log.write(Write::Jump(applied.into()), self.bug);
+            self.log.write(Write::Reset(applied), self.bug);
         }
         let entries: Vec<Entry> = self.log.entries.iter().filter(|e| e.index > applied.index).cloned().collect();
         let gap = entries.iter().zip(applied.index + 1..).any(|(entry, wanted)| entry.index != wanted);
         if gap {
             return Err("the log has a gap".to_owned());
         }
-        Ok((state, Recovered { hard_state: self.log.hard_state, mark: self.log.mark, entries, ..Recovered::default() }))
+        Ok((
+            state,
+            Recovered {
+                hard_state: self.log.hard_state,
+                checkpointed: self.log.entry_id,
+                entries,
+                ..Recovered::default()
+            },
+        ))
     }
 }
 
 fn newest(writes: &[Write]) -> Option<u64> {
     writes.iter().rev().find_map(|write| match write {
         Write::Append { number, .. } => Some(*number),
-        Write::Cut(_) | Write::Jump(_) => None,
+        Write::Truncate(_) | Write::Reset(_) => None,
     })
 }
 
-fn mark_of(job: &Job) -> Mark {
-    Mark { index: job.head.applied_index, term: job.head.applied_term }
+fn entry_id_of(job: &CheckpointJob) -> EntryId {
+    EntryId { index: job.head.applied_index, term: job.head.applied_term }
 }

@@ -51,7 +51,7 @@ impl Cluster {
     /// Simulates SIGTERM: the member drains its clients for a while, and then its node stops.
     fn terminate(&mut self, n: usize) -> Result<(), String> {
         let member = &mut self.members[n];
-        if !member.hears(self.now) || member.stop_at.is_some() {
+        if !member.is_running(self.now) || member.stop_at.is_some() {
             return Ok(());
         }
         self.stats.count("told to end");

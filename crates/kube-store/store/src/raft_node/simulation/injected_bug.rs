@@ -3,7 +3,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InjectedBug {
     /// Entries count as durable once they are written.
-    AnswerBeforeSync,
+    CommitBeforeSync,
     /// Votes and acknowledgments are sent before they are durable.
     SendBeforeSync,
     /// The WAL does not store the vote.
@@ -11,25 +11,25 @@ pub enum InjectedBug {
     /// The WAL does not store the commit index.
     ForgetCommit,
     /// A sync returns before all of its writes are durable.
-    LyingDisk,
+    IncompleteSync,
     /// The WAL is truncated when a checkpoint begins, instead of when it is durable.
-    CutBeforeCheckpoint,
+    TruncateBeforeCheckpoint,
     /// A checkpoint counts as durable before it is.
     CheckpointBeforeSync,
     /// Linearizable reads are served from the local state without a ReadIndex.
     ReadWithoutIndex,
     /// A member that once was the sole member keeps serving local reads.
-    AloneForever,
+    SkipReadIndexAfterJoin,
     /// A sole leader serves local reads before it has applied what a removed member may have acknowledged.
-    AloneTooSoon,
+    SkipReadIndexBeforeApply,
     /// Time passes twice as fast for leases.
-    HastyLeases,
+    FastLeaseClock,
     /// A deposed leader's revocation of an expired lease is forwarded to the new leader.
-    EndLeasesAsAnyone,
+    ForwardLeaseExpiry,
     /// A leadership confirmation stays valid for far too long.
-    SureForever,
+    ConfirmationNeverExpires,
     /// A confirmed leader renews leases before it has applied all committed entries.
-    SureWhenBehind,
+    RenewBeforeApply,
     /// A follower treats every entry from the leader as committed.
     ApplyUncommitted,
     /// A broken link resends messages, including forwarded proposals.
@@ -45,5 +45,5 @@ pub enum InjectedBug {
     /// A watch for a future revision receives earlier events.
     IgnoreStartRevision,
     /// A joining member bootstraps its own cluster.
-    JoinerFounds,
+    JoinerBootstraps,
 }

@@ -15,13 +15,13 @@ use crate::authenticator::Authenticator;
 use crate::raft_node::Retention;
 use crate::raft_node::config::Config;
 use crate::raft_node::core::Core;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 use crate::state::State;
 use crate::token;
 
 /// The length of a tick on an accurate clock, in milliseconds.
 const TICK: u64 = 10;
-/// This is small, so that checkpoints often fall behind.
+/// A small limit, so that checkpoints often fall behind.
 const MAX_UNSAVED_BYTES: usize = 500;
 const MAX_WAITING_BYTES: u64 = 1_500;
 pub const ELECTION_TICKS: usize = 10;
@@ -33,7 +33,7 @@ pub const REMOVED_GRACE: u64 = TICK * 10 * 3;
 pub struct Settings {
     pub seed: u64,
     pub snapshot_count: u64,
-    pub kept: Retention,
+    pub retention: Retention,
     pub max_applied_bytes: u64,
 }
 
@@ -41,13 +41,13 @@ pub struct Member {
     pub id: u64,
     pub disk: Disk,
     pub core: Option<Core>,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedState>,
     pub next_tick: u64,
     pub drive_at: Option<u64>,
     pub synced_at: Option<u64>,
     pub saved_at: Option<u64>,
     pub start_at: Option<u64>,
-    pub leaves_at: Option<u64>,
+    pub exits_at: Option<u64>,
     /// When the node stops, if the member is draining.
     pub stop_at: Option<u64>,
     /// The process is paused until then, and incoming messages are queued.
@@ -59,7 +59,7 @@ pub struct Member {
     pub slow_until: u64,
     pub full_until: u64,
     /// The member knows that it was removed, and does not restart.
-    pub expelled: bool,
+    pub knows_removal: bool,
     /// The length of this member's tick, in milliseconds.
     tick: u64,
     starts: u64,
@@ -71,7 +71,7 @@ pub struct Member {
     /// The applied index at which the state was last compared with other members'.
     pub compared: u64,
     /// The term and the commit index when it was last driven, if it was the leader.
-    pub led: Option<(u64, u64)>,
+    pub last_leader_state: Option<(u64, u64)>,
 }
 
 /// Authentication is not simulated.
@@ -85,27 +85,27 @@ impl Member {
             id,
             disk: Disk::new(&state, bug),
             core: None,
-            shared: Arc::new(Shared::new(id, state, authenticator())),
+            shared: Arc::new(SharedState::new(id, state, authenticator())),
             next_tick: 0,
             drive_at: None,
             synced_at: None,
             saved_at: None,
             start_at: Some(start_at),
-            leaves_at: None,
+            exits_at: None,
             stop_at: None,
             paused_until: 0,
             inbox: VecDeque::new(),
             sends_until: 0,
             slow_until: 0,
             full_until: 0,
-            expelled: false,
+            knows_removal: false,
             tick: TICK,
             starts: 0,
             bug,
             expire_at: 0,
             expired: VecDeque::new(),
             compared: 0,
-            led: None,
+            last_leader_state: None,
         }
     }
 
@@ -113,23 +113,23 @@ impl Member {
         self.starts += 1;
         self.start_at = None;
         let (state, recovered) = self.disk.open().map_err(|why| format!("member {} cannot start: {why}", self.id))?;
-        let shared = Arc::new(Shared::new(self.id, state, authenticator()));
+        let shared = Arc::new(SharedState::new(self.id, state, authenticator()));
         let config = Config {
             member_id: self.id,
             snapshot_count: settings.snapshot_count,
             election_ticks: ELECTION_TICKS,
-            tick_ms: if self.bug == Some(InjectedBug::SureForever) { TICK * 1_000 } else { TICK },
+            tick_ms: if self.bug == Some(InjectedBug::ConfirmationNeverExpires) { TICK * 1_000 } else { TICK },
             max_unsaved_bytes: MAX_UNSAVED_BYTES,
             max_waiting_bytes: MAX_WAITING_BYTES,
             max_applied_bytes: settings.max_applied_bytes,
-            kept: settings.kept,
+            retention: settings.retention,
         };
         // Request IDs must differ from those of every other start.
         let first_id = self.starts << 48 | self.id << 32;
         let mut core = Core::new(config, shared.clone(), recovered, first_id).map_err(|e| format!("{e:#}"))?;
         core.begin().map_err(|e| format!("{e:#}"))?;
         (self.shared, self.core) = (shared, Some(core));
-        (self.synced_at, self.saved_at, self.leaves_at) = (None, None, None);
+        (self.synced_at, self.saved_at, self.exits_at) = (None, None, None);
         // A clock may drift by up to a third.
         self.tick = if rng.percent(30) { rng.within(TICK * 2 / 3..TICK * 4 / 3 + 1) } else { TICK };
         self.next_tick = now + self.tick;
@@ -139,7 +139,7 @@ impl Member {
 
     /// Crashes the member, which loses a random suffix of its unsynced writes.
     pub fn crash(&mut self, rng: &mut Rng) {
-        (self.core, self.led) = (None, None);
+        (self.core, self.last_leader_state) = (None, None);
         self.expired.clear();
         let kept = rng.index(self.disk.unsynced() + 1);
         self.disk.crash(kept, rng.percent(50));
@@ -147,7 +147,7 @@ impl Member {
         (self.drive_at, self.synced_at, self.saved_at, self.stop_at) = (None, None, None, None);
     }
 
-    pub fn hears(&self, now: u64) -> bool {
+    pub fn is_running(&self, now: u64) -> bool {
         self.core.is_some() && self.paused_until <= now
     }
 
@@ -160,8 +160,7 @@ impl Member {
         let tick = core.needs_clock().then_some(self.next_tick);
         let expiry = self.leads().then_some(self.expire_at);
         let expired = self.expired.front().map(|(at, ..)| *at);
-        let events =
-            [tick, self.drive_at, self.synced_at, self.saved_at, self.leaves_at, self.stop_at, expiry, expired];
+        let events = [tick, self.drive_at, self.synced_at, self.saved_at, self.exits_at, self.stop_at, expiry, expired];
         events.into_iter().flatten().min().unwrap_or(u64::MAX)
     }
 
@@ -200,7 +199,7 @@ impl Member {
     }
 
     pub fn has_removed(&self, id: u64) -> bool {
-        self.shared.state.read().is_gone(id)
+        self.shared.state.read().is_fully_removed(id)
     }
 
     pub fn describe(&self) -> String {

@@ -75,19 +75,19 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-fn said(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned())).unwrap_or_default()
 }
 
 /// Runs a cluster, and turns a panic into an error so that its seed is reported.
-fn guarded(cluster: Cluster) -> Result<Stats, String> {
+fn run_catching_panics(cluster: Cluster) -> Result<Stats, String> {
     let ran = catch_unwind(AssertUnwindSafe(|| cluster.run()));
-    ran.unwrap_or_else(|panic| Err(format!("panicked: {}", said(&*panic))))
+    ran.unwrap_or_else(|panic| Err(format!("panicked: {}", panic_message(&*panic))))
 }
 
 fn check(seed: u64) -> Result<Stats, String> {
-    guarded(Cluster::new(seed, None))
+    run_catching_panics(Cluster::new(seed, None))
 }
 
 /// Runs the seeds in parallel, and returns the first that failed.
@@ -133,8 +133,8 @@ fn seeds() {
         Err((seed, what)) => panic!("seed {seed}: {what}\nreplay with COXSWAIN_SEED={seed}"),
     };
     // Write to stderr directly, because the test harness captures the output of passing tests.
-    let mut past = std::io::stderr();
-    writeln!(past, "{count} seeds:{stats}").expect("standard error is open");
+    let mut stderr = std::io::stderr();
+    writeln!(stderr, "{count} seeds:{stats}").expect("standard error is open");
     if count >= SEEDS {
         let missing: Vec<_> = MUST_HAPPEN.into_iter().filter(|what| stats.of(what) == 0).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");

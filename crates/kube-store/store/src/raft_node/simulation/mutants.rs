@@ -1,36 +1,39 @@
 //! Mutation tests, which show that the simulation detects injected bugs.
 
 use super::cases::{
-    committed_one_by_one, ended_elsewhere, ended_while_the_disk_waits, interrupted_compaction, parted,
-    renewed_elsewhere,
+    committed_one_by_one, interrupted_compaction, remove_one_of_two, renewed_by_successor, revoked_by_successor,
+    revoked_during_slow_sync,
 };
 use super::cluster::Cluster;
-use super::guarded;
 use super::injected_bug::InjectedBug;
+use super::run_catching_panics;
 
 /// Returns the first seed that detects an injected bug, and its error.
-fn found(bug: InjectedBug, checks_internals: bool, seeds: u64) -> Option<(u64, String)> {
+fn first_detection(bug: InjectedBug, checks_internals: bool, seeds: u64) -> Option<(u64, String)> {
     (1..=seeds).find_map(|seed| {
         let mut cluster = Cluster::new(seed, Some(bug));
         cluster.checks_internals = checks_internals;
-        guarded(cluster).err().map(|what| (seed, what))
+        run_catching_panics(cluster).err().map(|what| (seed, what))
     })
 }
 
 fn check(bug: InjectedBug, checks_internals: bool, seeds: u64) {
-    let found = found(bug, checks_internals, seeds);
+    let found = first_detection(bug, checks_internals, seeds);
     let (seed, what) = found.unwrap_or_else(|| panic!("{bug:?} is not found in {seeds} seeds"));
     println!("{bug:?} (inside: {checks_internals}): seed {seed}: {}", what.lines().next().unwrap_or_default());
 }
 
 #[test]
 fn durability_bugs_are_found() {
-    for bug in
-        [InjectedBug::AnswerBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::ForgetVote, InjectedBug::LyingDisk]
-    {
+    for bug in [
+        InjectedBug::CommitBeforeSync,
+        InjectedBug::SendBeforeSync,
+        InjectedBug::ForgetVote,
+        InjectedBug::IncompleteSync,
+    ] {
         check(bug, true, 5);
     }
-    for bug in [InjectedBug::AnswerBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::LyingDisk] {
+    for bug in [InjectedBug::CommitBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::IncompleteSync] {
         check(bug, false, 300);
     }
 }
@@ -48,7 +51,7 @@ fn state_lost_in_a_restart_is_found() {
 
 #[test]
 fn a_wrong_checkpoint_is_found() {
-    for bug in [InjectedBug::CutBeforeCheckpoint, InjectedBug::CheckpointBeforeSync] {
+    for bug in [InjectedBug::TruncateBeforeCheckpoint, InjectedBug::CheckpointBeforeSync] {
         check(bug, true, 100);
     }
 }
@@ -63,28 +66,29 @@ fn read_and_watch_bugs_are_found() {
     ] {
         check(bug, false, 30);
     }
-    check(InjectedBug::AloneForever, false, 300);
-    let stale = (0..100).find_map(|seed| parted(seed, Some(InjectedBug::AloneTooSoon)).err());
+    check(InjectedBug::SkipReadIndexAfterJoin, false, 300);
+    let stale = (0..100).find_map(|seed| remove_one_of_two(seed, Some(InjectedBug::SkipReadIndexBeforeApply)).err());
     assert!(stale.is_some(), "what the other answered was not applied");
 }
 
 #[test]
 fn lease_bugs_are_found() {
-    check(InjectedBug::HastyLeases, false, 300);
-    let ended = (0..20).find_map(|seed| renewed_elsewhere(seed, Some(InjectedBug::EndLeasesAsAnyone)).err());
+    check(InjectedBug::FastLeaseClock, false, 300);
+    let ended = (0..20).find_map(|seed| renewed_by_successor(seed, Some(InjectedBug::ForwardLeaseExpiry)).err());
     let what = ended.expect("it is ended by who slept");
     assert!(what.contains("LeaseTooShort"), "{what}");
-    let renewed = (0..20).find_map(|seed| ended_elsewhere(seed, Some(InjectedBug::SureForever)).err());
+    let renewed =
+        (0..20).find_map(|seed| revoked_by_successor(seed, Some(InjectedBug::ConfirmationNeverExpires)).err());
     let what = renewed.expect("it is renewed by who slept");
     assert!(what.contains("LeaseBroken"), "{what}");
-    let renewed = (0..20).find_map(|seed| ended_while_the_disk_waits(seed, Some(InjectedBug::SureWhenBehind)).err());
+    let renewed = (0..20).find_map(|seed| revoked_during_slow_sync(seed, Some(InjectedBug::RenewBeforeApply)).err());
     let what = renewed.expect("it is renewed by who does not know");
     assert!(what.contains("LeaseBroken"), "{what}");
 }
 
 #[test]
 fn replication_bugs_are_found() {
-    for bug in [InjectedBug::ApplyUncommitted, InjectedBug::ForwardTwice, InjectedBug::JoinerFounds] {
+    for bug in [InjectedBug::ApplyUncommitted, InjectedBug::ForwardTwice, InjectedBug::JoinerBootstraps] {
         check(bug, true, 30);
     }
     check(InjectedBug::ProposeTwice, false, 300);

@@ -6,11 +6,11 @@ use raft::prelude::{Message, MessageType};
 
 use super::injected_bug::InjectedBug;
 use super::rng::Rng;
-use crate::raft_node::Outgoing;
+use crate::raft_node::OutgoingSnapshot;
 
 pub enum Packet {
     Message(Message),
-    Snapshot(Outgoing),
+    Snapshot(OutgoingSnapshot),
 }
 
 impl Packet {
@@ -25,15 +25,15 @@ impl Packet {
 #[derive(Default)]
 pub struct Network {
     /// Packets in flight, by arrival time and then by the order of sending.
-    flying: BTreeMap<(u64, u64), Packet>,
+    in_flight: BTreeMap<(u64, u64), Packet>,
     sent: u64,
     /// The `(from, to)` pairs that are partitioned.
-    cut: BTreeSet<(u64, u64)>,
+    partitioned: BTreeSet<(u64, u64)>,
     pub unreliable: bool,
     bug: Option<InjectedBug>,
     pub dropped: u64,
     /// The `MsgSnapshot` of each snapshot that was lost.
-    broken: Vec<Message>,
+    lost_snapshots: Vec<Message>,
 }
 
 impl Network {
@@ -44,7 +44,7 @@ impl Network {
     pub fn send(&mut self, now: u64, packet: Packet, rng: &mut Rng) {
         let (from, to) = (packet.message().from, packet.message().to);
         let lost = self.unreliable && rng.percent(5);
-        if self.cut.contains(&(from, to)) || lost {
+        if self.partitioned.contains(&(from, to)) || lost {
             self.lose(&packet);
             return;
         }
@@ -56,42 +56,42 @@ impl Network {
             Packet::Message(message) if repeatable && self.unreliable && rng.percent(3) => Some(message.clone()),
             _ => None,
         };
-        self.fly(now, packet, rng);
+        self.enqueue(now, packet, rng);
         if let Some(message) = again {
-            self.fly(now, Packet::Message(message), rng);
+            self.enqueue(now, Packet::Message(message), rng);
         }
     }
 
     pub fn lose(&mut self, packet: &Packet) {
         self.dropped += 1;
-        if let Packet::Snapshot(Outgoing { message, .. }) = packet {
+        if let Packet::Snapshot(OutgoingSnapshot { message, .. }) = packet {
             // The snapshot stream breaks, which its sender notices.
-            self.broken.push(message.clone());
+            self.lost_snapshots.push(message.clone());
         }
     }
 
-    fn fly(&mut self, now: u64, packet: Packet, rng: &mut Rng) {
+    fn enqueue(&mut self, now: u64, packet: Packet, rng: &mut Rng) {
         let delay = match &packet {
             Packet::Snapshot(_) => rng.within(5..200),
             Packet::Message(_) if self.unreliable && rng.percent(5) => rng.within(20..400),
             Packet::Message(_) => rng.within(1..10),
         };
         self.sent += 1;
-        self.flying.insert((now + delay, self.sent), packet);
+        self.in_flight.insert((now + delay, self.sent), packet);
     }
 
-    pub fn take_broken(&mut self) -> Vec<Message> {
-        std::mem::take(&mut self.broken)
+    pub fn take_lost_snapshots(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.lost_snapshots)
     }
 
     /// Returns the next packet that has arrived by `now`.
     pub fn arrived(&mut self, now: u64) -> Option<Packet> {
-        let first = self.flying.first_entry()?;
+        let first = self.in_flight.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
 
     pub fn next_arrival(&self) -> Option<u64> {
-        self.flying.first_key_value().map(|((at, _), _)| *at)
+        self.in_flight.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Partitions a random group of members from the rest, in one or both directions.
@@ -101,9 +101,9 @@ impl Network {
         let one_way = rng.percent(30);
         for a in &side {
             for b in ids.iter().filter(|b| !side.contains(b)) {
-                self.cut.insert((*a, *b));
+                self.partitioned.insert((*a, *b));
                 if !one_way {
-                    self.cut.insert((*b, *a));
+                    self.partitioned.insert((*b, *a));
                 }
             }
         }
@@ -112,12 +112,12 @@ impl Network {
     /// Partitions one member from all others, in both directions.
     pub fn isolate(&mut self, id: u64, ids: &[u64]) {
         for other in ids.iter().filter(|other| **other != id) {
-            self.cut.insert((id, *other));
-            self.cut.insert((*other, id));
+            self.partitioned.insert((id, *other));
+            self.partitioned.insert((*other, id));
         }
     }
 
     pub fn heal(&mut self) {
-        self.cut.clear();
+        self.partitioned.clear();
     }
 }

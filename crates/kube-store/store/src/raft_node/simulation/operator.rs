@@ -7,9 +7,9 @@ use super::rng::Rng;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::{MemberChange, member_change::Kind};
-use crate::raft_node::handle::{Answer, Proposal};
+use crate::raft_node::handle::{Proposal, ProposalResult};
 use crate::raft_node::input::Input;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 /// The first ID of the members that are added later.
 const FIRST_ID: u64 = 10;
@@ -22,7 +22,7 @@ const TIMEOUT: u64 = 1_500;
 pub struct Operator {
     pub next_at: u64,
     next_id: u64,
-    pending: Option<(u64, oneshot::Receiver<Answer>)>,
+    pending: Option<(u64, oneshot::Receiver<ProposalResult>)>,
     /// The number of changes that succeeded.
     pub done: u64,
 }
@@ -43,7 +43,13 @@ impl Operator {
     }
 
     /// Returns the next request for the member whose state is `shared`. `down` lists the members that are not running.
-    pub fn act(&mut self, now: u64, shared: &Shared, down: &[u64], rng: &mut Rng) -> Option<(&'static str, Input)> {
+    pub fn act(
+        &mut self,
+        now: u64,
+        shared: &SharedState,
+        down: &[u64],
+        rng: &mut Rng,
+    ) -> Option<(&'static str, Input)> {
         self.next_at = now + rng.within(50..600);
         if let Some((until, answer)) = &mut self.pending {
             match answer.try_recv() {
@@ -66,7 +72,7 @@ impl Operator {
         let (answer, answered) = oneshot::channel();
         self.pending = Some((now + TIMEOUT, answered));
         let op = Op::MemberChange(change);
-        Some((what, Input::Propose(Proposal { op, only_in: None, answer, _permit: permit() })))
+        Some((what, Input::Propose(Proposal { op, required_term: None, answer, _permit: permit() })))
     }
 
     fn choose(

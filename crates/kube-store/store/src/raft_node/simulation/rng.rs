@@ -10,7 +10,7 @@ impl Rng {
     }
 
     /// Splitmix64.
-    fn roll(&mut self) -> u64 {
+    fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -19,7 +19,7 @@ impl Rng {
     }
 
     pub fn within(&mut self, range: Range<u64>) -> u64 {
-        range.start + self.roll() % (range.end - range.start)
+        range.start + self.next_u64() % (range.end - range.start)
     }
 
     pub fn index(&mut self, len: usize) -> usize {
@@ -32,7 +32,7 @@ impl Rng {
     }
 
     pub fn one_in(&mut self, odds: u64) -> bool {
-        self.roll().is_multiple_of(odds)
+        self.next_u64().is_multiple_of(odds)
     }
 
     pub fn percent(&mut self, chance: u64) -> bool {

@@ -3,9 +3,9 @@
 use history::{Event, Keys, Message, Response, Watch};
 use mvcc::{Filter, Limits};
 
-use super::clients::{everything, shown};
+use super::clients::{all_keys_range, to_history};
 use super::injected_bug::InjectedBug;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 const LIMITS: Limits = Limits { events: 100, bytes: 1 << 20 };
 
@@ -16,11 +16,11 @@ pub struct Watcher {
     /// Watches that were cancelled because their revision was compacted.
     ended: Vec<Watch>,
     moved: bool,
-    arrives: bool,
+    is_new_on_member: bool,
     bug: Option<InjectedBug>,
 }
 
-fn begun(client: u32, call: u64, start_revision: i64, revision: i64) -> Watch {
+fn new_watch(client: u32, call: u64, start_revision: i64, revision: i64) -> Watch {
     Watch {
         client,
         call,
@@ -38,13 +38,21 @@ impl Watcher {
     /// `from` may be a revision that does not exist yet.
     pub fn new(number: u32, member: u64, from: i64, bug: Option<InjectedBug>) -> Watcher {
         let next = if bug == Some(InjectedBug::IgnoreStartRevision) { 2 } else { from };
-        Watcher { member, next, watch: begun(number, 0, from, 1), ended: Vec::new(), moved: false, arrives: true, bug }
+        Watcher {
+            member,
+            next,
+            watch: new_watch(number, 0, from, 1),
+            ended: Vec::new(),
+            moved: false,
+            is_new_on_member: true,
+            bug,
+        }
     }
 
     /// Resumes the watch on another member.
     pub fn move_to(&mut self, member: u64) {
         self.member = member;
-        (self.moved, self.arrives) = (true, true);
+        (self.moved, self.is_new_on_member) = (true, true);
     }
 
     fn with_bug(&mut self) {
@@ -56,30 +64,32 @@ impl Watcher {
     }
 
     /// Reads all events that the member has and the watcher has not seen.
-    pub fn read(&mut self, now: u64, shared: &Shared) {
+    pub fn read(&mut self, now: u64, shared: &SharedState) {
         let state = shared.state.read();
         let revision = state.kv.revision();
         if revision < self.next {
             return;
         }
         self.with_bug();
-        let filter = Filter { range: everything().keys, no_put: false, no_delete: false };
+        let filter = Filter { range: all_keys_range().keys, no_put: false, no_delete: false };
         loop {
             let history = state.kv.history();
             // On a new member, this is a new watch, which a compaction can reject.
-            let admitted = if std::mem::take(&mut self.arrives) { history.admit(self.next) } else { Ok(()) };
-            let batch = match admitted.and_then(|()| history.read(self.next..i64::MAX, &filter, LIMITS)) {
+            let admitted = if std::mem::take(&mut self.is_new_on_member) { history.admit(self.next) } else { Ok(()) };
+            let batch = match admitted.and_then(|()| history.read(self.next..i64::MAX, &filter, LIMITS, true)) {
                 Ok(batch) => batch,
                 Err(mvcc::Error::Compacted { compact_revision }) => {
-                    self.start_again(now, compact_revision, revision);
+                    self.restart_after_compaction(now, compact_revision, revision);
                     continue;
                 }
                 Err(error) => unreachable!("a reading fails only for compaction: {error}"),
             };
             self.next = batch.next;
             if !batch.events.is_empty() {
-                let event =
-                    |event: &mvcc::Event| Event { kv: shown(&crate::convert::key_value(&event.kv)), prev_kv: None };
+                let event = |event: &mvcc::Event| Event {
+                    kv: to_history(&crate::convert::key_value(&event.kv)),
+                    prev_kv: None,
+                };
                 let events = batch.events.iter().map(event).collect();
                 let message = Message::Events { events, fragment: false };
                 self.watch.responses.push(Response { at: now, revision, message });
@@ -90,16 +100,16 @@ impl Watcher {
         }
     }
 
-    fn start_again(&mut self, now: u64, compact_revision: i64, revision: i64) {
+    fn restart_after_compaction(&mut self, now: u64, compact_revision: i64, revision: i64) {
         let message = Message::Canceled { compact_revision };
         self.watch.responses.push(Response { at: now, revision, message });
-        let next = begun(self.watch.client, now, compact_revision, revision);
+        let next = new_watch(self.watch.client, now, compact_revision, revision);
         self.ended.push(std::mem::replace(&mut self.watch, next));
         self.next = compact_revision;
     }
 
     /// Reads the remaining events, and returns the recorded watches.
-    pub fn finish(mut self, now: u64, shared: &Shared) -> Vec<Watch> {
+    pub fn finish(mut self, now: u64, shared: &SharedState) -> Vec<Watch> {
         self.read(now, shared);
         let revision = shared.state.read().kv.revision();
         self.watch.responses.push(Response { at: now, revision, message: Message::Progress });

@@ -23,7 +23,7 @@ fn committed_entries_are_applied_before_the_local_sync() {
 
 /// A member that a change leaves alone, and that lost the commit index in a crash, would wait for removed members.
 #[test]
-fn a_change_of_members_waits_until_it_is_durable_that_it_is_committed() {
+fn a_membership_change_waits_until_its_commit_index_is_durable() {
     use EntryType::{EntryConfChangeV2, EntryNormal};
     let mut core = member(vec![1, 2], 1_000);
     let entry = |index: u64, kind: EntryType| Entry {
@@ -89,11 +89,11 @@ fn local_reads_wait_until_all_committed_entries_are_applied() {
     persist(&mut core);
     let applied = |core: &Core| core.shared.state.read().applied.index;
     assert_eq!((is_sole_member(&core.node.raft), core.has_deferred(), applied(&core)), (true, true, 2));
-    assert!(!core.shared.status.is_alone());
+    assert!(!core.shared.status.can_skip_read_index());
     core.effects.messages.clear();
     core.drive().expect("goes on");
     persist(&mut core);
-    assert_eq!((applied(&core), core.shared.status.is_alone()), (4, true));
+    assert_eq!((applied(&core), core.shared.status.can_skip_read_index()), (4, true));
 }
 
 fn learner(id: u64) -> Op {
@@ -101,7 +101,7 @@ fn learner(id: u64) -> Op {
     Op::MemberChange(MemberChange { kind: Kind::Add.into(), member: Some(member), ..Default::default() })
 }
 
-fn delivered(core: &mut Core) -> Vec<Result<(), Refusal>> {
+fn delivered(core: &mut Core) -> Vec<Result<(), RequestError>> {
     let applied = std::mem::take(&mut core.effects.deliveries).into_iter().flat_map(|delivery| match delivery {
         Delivery::Applied { answers, .. } => answers,
         _ => Vec::new(),
@@ -135,7 +135,7 @@ fn a_premature_membership_change_gets_a_response() {
     follower.take(Input::Messages(vec![message])).expect("taken");
     follower.drive().expect("goes on");
     persist(&mut follower);
-    assert_eq!(delivered(&mut follower), [Err(Refusal::ConfChangePending)]);
+    assert_eq!(delivered(&mut follower), [Err(RequestError::ConfChangePending)]);
     assert_eq!(follower.shared.state.read().conf.learners, [4]);
 }
 
@@ -151,5 +151,5 @@ fn of_two_changes_at_once_both_are_answered() {
     core.drive().expect("proposed");
     persist(&mut core);
     persist(&mut core);
-    assert_eq!(delivered(&mut core), [Ok(()), Err(Refusal::ConfChangePending)]);
+    assert_eq!(delivered(&mut core), [Ok(()), Err(RequestError::ConfChangePending)]);
 }

@@ -29,7 +29,7 @@ fn shutdown_without_a_quorum_fails_pending_requests() {
     }
     core.drive().expect("goes on");
     for answered in [&mut forwarded, &mut arrived] {
-        assert!(matches!(answered.try_recv(), Ok(Err(Refusal::Stopped))));
+        assert!(matches!(answered.try_recv(), Ok(Err(RequestError::Stopped))));
     }
     assert!(matches!(readable.try_recv(), Err(oneshot::error::TryRecvError::Closed)));
 }
@@ -49,7 +49,7 @@ fn a_removed_member_fails_pending_requests() {
     core.drive().expect("asks the leader");
     assert_eq!((core.proposals.in_flight(), core.reads.requests_in_flight()), (1, 1));
     let removal = MemberChange { kind: Kind::Remove.into(), member: Some(of(1)), ..MemberChange::default() };
-    let entry = member_change_entry(Principal::Member.sign(Op::MemberChange(removal)));
+    let entry = member_change_entry(Principal::Member.attach_to(Op::MemberChange(removal)));
     let entries = vec![Entry { index: 1, term: 1, ..entry }];
     let mut message = Message { from: 2, to: 1, term: 1, commit: 1, entries, ..Message::default() };
     message.set_msg_type(MessageType::MsgAppend);
@@ -62,7 +62,7 @@ fn a_removed_member_fails_pending_requests() {
     core.take(Input::Propose(put)).expect("taken");
     core.drive().expect("goes on");
     for answered in [&mut forwarded, &mut arrived] {
-        assert!(matches!(answered.try_recv(), Ok(Err(Refusal::Stopped))));
+        assert!(matches!(answered.try_recv(), Ok(Err(RequestError::Stopped))));
     }
     assert!(matches!(readable.try_recv(), Err(oneshot::error::TryRecvError::Closed)));
 }

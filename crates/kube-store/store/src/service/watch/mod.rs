@@ -11,26 +11,26 @@ mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 
-use futures::Stream;
+use futures::stream::BoxStream;
 use mvcc::{Filter, KeyRange};
 use tokio::time::MissedTickBehavior;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::Credentials;
+use super::authentication::Credentials;
 use super::{Context, requires_leader};
-use crate::error::Refusal;
-use crate::hub;
-use crate::leader_watch;
-use crate::metrics::Counted;
+use crate::error::RequestError;
+use crate::leader_loss;
+use crate::metrics::CountedStream;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::watch_create_request::FilterType;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::server;
+use crate::watch_hub;
 use reading::Unsynced;
-use responses::{Answer, ResponseStream, Responses};
+use responses::{ResponseStream, Responses, WatchResult};
 
 const SERVICE: &str = "etcdserverpb.Watch";
 /// The watch ID in responses that concern the whole stream, or a watch that could not be created.
@@ -38,36 +38,33 @@ const NO_WATCH: i64 = -1;
 
 pub struct Watch(pub Context);
 
-type Answers = Pin<Box<dyn Stream<Item = Answer> + Send>>;
-
 #[tonic::async_trait]
 impl pb::watch_server::Watch for Watch {
-    type WatchStream = Counted<Answers>;
+    type WatchStream = CountedStream<BoxStream<'static, WatchResult>>;
 
     async fn watch(&self, r: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        if let Err(refusal) = self.0.check_voter() {
-            return self.0.answer_stream(SERVICE, "Watch", Err(refusal.into()));
-        }
+        self.0.check_voter()?;
         let responses = Responses::default();
         let connection = r.extensions().get().copied().unwrap_or_default();
         self.0.shared.hub.stream_opened();
-        let task = Task {
+        let task = WatchTask {
             context: self.0.clone(),
             credentials: Credentials::of(&r),
             requires_leader: requires_leader(r.metadata().as_ref()),
-            stream: Arc::new(hub::Stream::new(connection)),
+            stream: Arc::new(watch_hub::Stream::new(connection)),
             watches: BTreeMap::new(),
             cancelled: BTreeSet::new(),
             next_id: 0,
-            to_notify: 0,
+            progress_watches: 0,
             responses: responses.clone(),
             last_sent: 0,
             progress_requests: 0,
             unsynced: Unsynced::default(),
             scanned: 0,
         };
-        let stream: Answers = Box::pin(ResponseStream::new(task.run(r.into_inner()), responses));
-        self.0.answer_stream(SERVICE, "Watch", Ok(stream))
+        let stream: BoxStream<'static, WatchResult> =
+            Box::pin(ResponseStream::new(task.run(r.into_inner()), responses));
+        Ok(self.0.stream_response(SERVICE, "Watch", stream))
     }
 }
 
@@ -81,25 +78,25 @@ struct WatchState {
     sent_since_notify: bool,
     /// The revision of the newest event sent.
     last_sent: i64,
-    /// The first revision not read yet.
+    /// The next revision to read from the history.
     next: i64,
     /// The compact revision when the watch was created. Events up to it carry no previous value, because that may have
     /// been compacted.
     compacted: i64,
 }
 
-struct Task {
+struct WatchTask {
     context: Context,
     /// The credentials with which the stream was opened. Each watch is authorized with them when it is created.
     credentials: Credentials,
     requires_leader: bool,
-    stream: Arc<hub::Stream>,
+    stream: Arc<watch_hub::Stream>,
     watches: BTreeMap<i64, WatchState>,
     /// The watches that a compaction has cancelled. Their IDs are reserved until the client cancels them too.
     cancelled: BTreeSet<i64>,
     next_id: i64,
     /// The number of watches that get periodic progress notifications.
-    to_notify: usize,
+    progress_watches: usize,
     responses: Responses,
     /// The revision of the newest event sent.
     last_sent: i64,
@@ -110,22 +107,22 @@ struct Task {
     scanned: usize,
 }
 
-impl Task {
+impl WatchTask {
     /// `drop` unregisters the watches however this ends, even if it is never polled.
     async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) {
-        let mut progress = tokio::time::interval(self.context.limits.progress_interval);
+        let mut progress = tokio::time::interval(self.context.config.progress_interval);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (drain, stream) = (self.context.drain.child_token(), self.stream.clone());
         let mut draining = pin!(drain.cancelled());
         let shared = self.context.shared.clone();
-        let mut leaderless = pin!(leader_watch::lost(&shared, self.requires_leader));
-        let mut asks = true;
+        let mut leaderless = pin!(leader_loss::wait(&shared, self.requires_leader));
+        let mut is_client_sending = true;
         loop {
             tokio::select! {
-                request = requests.message(), if asks => match request {
+                request = requests.message(), if is_client_sending => match request {
                     Ok(Some(request)) => {
-                        shared.gauges.calls.asked(SERVICE, "Watch");
-                        let notifies = self.to_notify > 0;
+                        shared.metrics.calls.count_received(SERVICE, "Watch");
+                        let notifies = self.progress_watches > 0;
                         self.request(request).await;
                         // If the request canceled the last unsynced watch, nothing else would answer pending progress
                         // requests.
@@ -135,7 +132,7 @@ impl Task {
                         }
                     }
                     // The client has closed its side, but still receives events.
-                    Ok(None) => asks = false,
+                    Ok(None) => is_client_sending = false,
                     Err(status) => {
                         // Report the error, in case the client is still connected.
                         let status = server::too_large(&status).unwrap_or(status);
@@ -150,11 +147,11 @@ impl Task {
                     self.catch_up().await;
                     self.progress().await;
                 }
-                _ = progress.tick(), if self.to_notify > 0 => {
+                _ = progress.tick(), if self.progress_watches > 0 => {
                     self.notify_progress().await;
                 }
-                () = &mut draining => return self.responses.send(Err(Refusal::Stopped.into())).await,
-                () = &mut leaderless => return self.responses.send(Err(Refusal::NoLeader.into())).await,
+                () = &mut draining => return self.responses.send(Err(RequestError::Stopped.into())).await,
+                () = &mut leaderless => return self.responses.send(Err(RequestError::NoLeader.into())).await,
             }
         }
     }
@@ -163,9 +160,7 @@ impl Task {
         match request.request_union {
             Some(RequestUnion::CreateRequest(r)) => self.create(r).await,
             Some(RequestUnion::CancelRequest(r)) => self.cancel(r.watch_id).await,
-            Some(RequestUnion::ProgressRequest(_)) => {
-                self.progress_requests += 1;
-            }
+            Some(RequestUnion::ProgressRequest(_)) => self.progress_requests += 1,
             None => {}
         }
     }
@@ -187,7 +182,7 @@ impl Task {
         if r.watch_id != 0 && self.is_taken(r.watch_id) {
             return self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await;
         }
-        if let Err(refusal) = self.permit(&filter.range).await {
+        if let Err(refusal) = self.authorize(&filter.range).await {
             // This is how grpc-go formats an error.
             let status = Status::from(refusal);
             return self.refuse(&format!("rpc error: code = {:?} desc = {}", status.code(), status.message())).await;
@@ -216,7 +211,7 @@ impl Task {
             next,
             compacted,
         };
-        self.to_notify += usize::from(watch.progress_notify);
+        self.progress_watches += usize::from(watch.progress_notify);
         self.watches.insert(id, watch);
         let created = pb::WatchResponse { created: true, ..self.response(id, revision) };
         self.send(created).await;
@@ -228,7 +223,7 @@ impl Task {
         }
     }
 
-    async fn permit(&self, keys: &KeyRange) -> Result<(), Refusal> {
+    async fn authorize(&self, keys: &KeyRange) -> Result<(), RequestError> {
         let principal = self.context.identify(&self.credentials).await?;
         Ok(self.context.shared.state.read().auth.guard(&principal).read(keys)?)
     }
@@ -257,18 +252,18 @@ impl Task {
         self.send(refused).await
     }
 
-    fn forget(&mut self, id: i64) -> bool {
+    fn remove_watch(&mut self, id: i64) -> bool {
         let Some(watch) = self.watches.remove(&id) else {
             return false;
         };
-        self.to_notify -= usize::from(watch.progress_notify);
+        self.progress_watches -= usize::from(watch.progress_notify);
         self.unsynced.remove(id);
         self.context.shared.hub.unregister(&watch.filter.range, &self.stream, id);
         true
     }
 
     async fn cancel(&mut self, id: i64) {
-        if !self.forget(id) && !self.cancelled.remove(&id) {
+        if !self.remove_watch(id) && !self.cancelled.remove(&id) {
             return;
         }
         let revision = self.context.shared.state.read().kv.revision();
@@ -313,7 +308,7 @@ impl Task {
     }
 }
 
-impl Drop for Task {
+impl Drop for WatchTask {
     fn drop(&mut self) {
         let hub = &self.context.shared.hub;
         for (id, watch) in &self.watches {

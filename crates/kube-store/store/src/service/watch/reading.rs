@@ -7,13 +7,13 @@ use std::sync::Arc;
 use mvcc::{KeyRange, Registry};
 use prost::Message;
 
-use super::Task;
+use super::WatchTask;
 use super::fragments::fragments;
 use crate::config::GRPC_OVERHEAD_BYTES;
 use crate::convert;
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 /// The limits of one response. It may exceed them to complete a transaction.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 1_000, bytes: 1 << 20 };
@@ -21,18 +21,18 @@ const LIMITS: mvcc::Limits = mvcc::Limits { events: 1_000, bytes: 1 << 20 };
 const UNSYNCED_REVISIONS: i64 = 1_000;
 /// The number of events that are scanned before the task yields.
 const EVENTS_PER_YIELD: usize = 8_192;
-/// The limit of events times watches in one part of the history, because every watch may match every event.
+/// Limits the number of events times the number of watches in one scan, because every watch may match every event.
 const PART_WORK: usize = 1 << 20;
 const MIN_PART_EVENTS: usize = 256;
-/// The fixed cost of one read, in scanned events.
+/// The fixed cost of one read, counted as this many scanned events.
 const READING_EVENTS: usize = 64;
 
-impl Task {
+impl WatchTask {
     pub(super) async fn read_marked(&mut self) {
         let newest = self.context.shared.state.read().kv.revision();
         for (id, marked) in self.stream.take_marked() {
             let Some(watch) = self.watches.get_mut(&id).filter(|_| !self.unsynced.contains(id)) else { continue };
-            // No event for this watch precedes the mark.
+            // This watch has no unread event before the marked revision.
             watch.next = watch.next.max(marked);
             if newest - watch.next < UNSYNCED_REVISIONS {
                 self.send_from_history(id, i64::MAX).await;
@@ -50,8 +50,8 @@ impl Task {
         // Scan in a separate task. This one is not polled while its client reads nothing, and would hold the scan
         // permit.
         let (shared, unsynced) = (self.context.shared.clone(), std::mem::take(&mut self.unsynced));
-        let looking = tokio::spawn(scan_part(shared, unsynced, from));
-        let (unsynced, part) = looking.await.expect("it neither panics nor is stopped");
+        let scanning = tokio::spawn(scan_part(shared, unsynced, from));
+        let (unsynced, part) = scanning.await.expect("it neither panics nor is stopped");
         self.unsynced = unsynced;
         match part {
             Ok(part) => self.take_part(part).await,
@@ -62,7 +62,7 @@ impl Task {
     }
 
     async fn take_part(&mut self, part: Part) {
-        for (id, revisions) in part.concerned {
+        for (id, revisions) in part.affected {
             if let Some(watch) = self.watches.get_mut(&id) {
                 watch.next = watch.next.max(revisions.start);
                 self.send_from_history(id, revisions.end).await;
@@ -80,8 +80,8 @@ impl Task {
 
     /// Cancels the unsynced watches whose position `from` was compacted.
     async fn cancel_compacted(&mut self, from: i64, compact_revision: i64) {
-        let is_there = |id: &i64| self.watches.get(id).is_some_and(|watch| watch.next == from);
-        for id in self.unsynced.ids().filter(is_there).collect::<Vec<_>>() {
+        let is_at_position = |id: &i64| self.watches.get(id).is_some_and(|watch| watch.next == from);
+        for id in self.unsynced.ids().filter(is_at_position).collect::<Vec<_>>() {
             self.compacted(id, compact_revision).await;
         }
     }
@@ -91,10 +91,7 @@ impl Task {
         while let Some(watch) = self.watches.get_mut(&id) {
             let (read, revision) = {
                 let state = self.context.shared.state.read();
-                (
-                    state.kv.history().read_with(watch.next..end, &watch.filter, LIMITS, watch.prev_kv),
-                    state.kv.revision(),
-                )
+                (state.kv.history().read(watch.next..end, &watch.filter, LIMITS, watch.prev_kv), state.kv.revision())
             };
             let batch = match read {
                 Ok(batch) => batch,
@@ -106,8 +103,8 @@ impl Task {
                 watch.sent_since_notify = true;
                 watch.last_sent = batch.events.last().map_or(0, |last| last.kv.mod_revision);
                 self.last_sent = self.last_sent.max(watch.last_sent);
-                let tells = |e: &mvcc::Event| watch.prev_kv && e.kv.mod_revision > watch.compacted;
-                let events = batch.events.iter().map(|e| convert::event(e, tells(e))).collect();
+                let has_prev_kv = |e: &mvcc::Event| watch.prev_kv && e.kv.mod_revision > watch.compacted;
+                let events = batch.events.iter().map(|e| convert::event(e, has_prev_kv(e))).collect();
                 let fragment = watch.fragment;
                 let response = pb::WatchResponse { events, ..self.response(id, revision) };
                 self.send_events(response, fragment).await;
@@ -128,7 +125,7 @@ impl Task {
     }
 
     async fn send_events(&self, response: pb::WatchResponse, fragment: bool) {
-        let max = self.context.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
+        let max = self.context.config.max_request_bytes + GRPC_OVERHEAD_BYTES;
         if !fragment || response.encoded_len() < max {
             return self.send(response).await;
         }
@@ -138,13 +135,13 @@ impl Task {
     }
 
     pub(super) async fn compacted(&mut self, id: i64, compact_revision: i64) {
-        self.forget(id);
+        self.remove_watch(id);
         self.cancelled.insert(id);
         let revision = self.context.shared.state.read().kv.revision();
         let canceled = pb::WatchResponse {
             canceled: true,
             compact_revision: convert::compact_revision(compact_revision),
-            cancel_reason: Refusal::Compacted.to_string(),
+            cancel_reason: RequestError::Compacted.to_string(),
             ..self.response(id, revision)
         };
         self.send(canceled).await
@@ -154,18 +151,18 @@ impl Task {
 /// The result of scanning a part of the history for the unsynced watches.
 struct Part {
     /// The watches that have events in it, with the range of their revisions.
-    concerned: BTreeMap<i64, Range<i64>>,
+    affected: BTreeMap<i64, Range<i64>>,
     /// The first revision of the next part.
     next: i64,
     done: bool,
 }
 
-async fn scan_part(shared: Arc<Shared>, unsynced: Unsynced, from: i64) -> (Unsynced, Result<Part, mvcc::Error>) {
+async fn scan_part(shared: Arc<SharedState>, unsynced: Unsynced, from: i64) -> (Unsynced, Result<Part, mvcc::Error>) {
     let events = (PART_WORK / unsynced.watches.len().max(1)).clamp(MIN_PART_EVENTS, EVENTS_PER_YIELD);
-    let _turn = shared.hub.scan_permit().await;
+    let _permit = shared.hub.scan_permit().await;
     let part = shared.state.read().kv.history().part_keys(from, events);
     let part = part.map(|part| Part {
-        concerned: unsynced.ranges.concerned(&part.transactions),
+        affected: unsynced.ranges.affected(&part.transactions),
         next: part.next,
         done: part.done,
     });

@@ -16,15 +16,15 @@ use crate::wake_flag::WakeFlag;
 /// The most responses that are buffered per stream.
 const MAX_UNSENT: usize = 16;
 
-pub type Answer = Result<pb::WatchResponse, Status>;
+pub type WatchResult = Result<pb::WatchResponse, Status>;
 
 /// The responses that the client has not read yet.
 #[derive(Clone, Default)]
-pub struct Responses(Arc<Mutex<VecDeque<Answer>>>);
+pub struct Responses(Arc<Mutex<VecDeque<WatchResult>>>);
 
 impl Responses {
     /// Waits until the buffer has room. This needs no waker, because the reader of the buffer also polls the task.
-    pub async fn send(&self, response: Answer) {
+    pub async fn send(&self, response: WatchResult) {
         poll_fn(|_| if self.has_room() { Poll::Ready(()) } else { Poll::Pending }).await;
         self.0.lock().push_back(response);
     }
@@ -33,7 +33,7 @@ impl Responses {
         self.0.lock().len() < MAX_UNSENT
     }
 
-    fn take(&self) -> Option<Answer> {
+    fn take(&self) -> Option<WatchResult> {
         self.0.lock().pop_front()
     }
 }
@@ -55,9 +55,9 @@ impl<F> ResponseStream<F> {
 }
 
 impl<F: Future<Output = ()>> Stream for ResponseStream<F> {
-    type Item = Answer;
+    type Item = WatchResult;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Option<Answer>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Option<WatchResult>> {
         let ResponseStream { task, responses, wakes, filled } = &mut *self;
         if wakes.take() || *filled {
             task.take_if(|task| task.as_mut().poll(&mut wakes.context()).is_ready());
@@ -67,7 +67,7 @@ impl<F: Future<Output = ()>> Stream for ResponseStream<F> {
             // No waker is needed, because the transport polls again until there is no response.
             (Some(response), _) => Poll::Ready(Some(response)),
             (None, Some(_)) => {
-                wakes.pass_on(cx.waker());
+                wakes.forward_to(cx.waker());
                 Poll::Pending
             }
             (None, None) => Poll::Ready(None),

@@ -8,7 +8,7 @@ use super::Cluster;
 use crate::raft_node::simulation::clients::{Client, read};
 use crate::raft_node::simulation::member::Member;
 use crate::raft_node::simulation::stats::Stats;
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 impl Cluster {
     pub fn leader(&self) -> Option<&Member> {
@@ -27,7 +27,7 @@ impl Cluster {
         ready && conf.voters.iter().chain(&conf.learners).all(same) && self.clients.iter().all(Client::is_idle)
     }
 
-    pub fn judge(mut self) -> Result<Stats, String> {
+    pub fn run_final_checks(mut self) -> Result<Stats, String> {
         let (first, conf) = match self.leader() {
             Some(leader) => (leader.shared.clone(), leader.conf()),
             None => return Err("nobody leads".to_owned()),
@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     /// Checks that members which applied the same entries hold the same data.
-    fn compare(&self, with: &Arc<Shared>, ids: &[u64]) -> Result<(), String> {
+    fn compare(&self, with: &Arc<SharedState>, ids: &[u64]) -> Result<(), String> {
         let expected = with.state.read();
         for member in self.members.iter().filter(|m| ids.contains(&m.id) && !Arc::ptr_eq(&m.shared, with)) {
             let state = member.shared.state.read();

@@ -19,7 +19,7 @@ const DELAY: u64 = 20;
 impl Cluster {
     /// Sets the lessors' clocks. They have no drift, because leases depend only on durations.
     pub fn set_lease_clocks(&self) {
-        let now = if self.bug == Some(InjectedBug::HastyLeases) { 2 * self.now } else { self.now };
+        let now = if self.bug == Some(InjectedBug::FastLeaseClock) { 2 * self.now } else { self.now };
         self.members.iter().for_each(|member| member.shared.lessor.set_now_ms(now));
     }
 
@@ -29,16 +29,16 @@ impl Cluster {
         let member = &mut self.members[n];
         if member.leads() && member.expire_at <= now {
             member.expire_at = now + self.rng.within(1..MAX_CHECK_INTERVAL);
-            let (term, heard) = (member.shared.status.term(), now + self.rng.within(0..DELAY));
+            let (term, arrives_at) = (member.shared.status.term(), now + self.rng.within(0..DELAY));
             let expired = member.shared.lessor.expired_now();
             self.stats.add("leases found to have run out", u64::try_from(expired.len()).expect("a few"));
-            member.expired.extend(expired.into_iter().map(|id| (heard, term, id)));
+            member.expired.extend(expired.into_iter().map(|id| (arrives_at, term, id)));
         }
-        while let Some((_, term, id)) = self.members[n].expired.pop_front_if(|(heard, ..)| *heard <= now) {
-            let op = Principal::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
+        while let Some((_, term, id)) = self.members[n].expired.pop_front_if(|(arrives_at, ..)| *arrives_at <= now) {
+            let op = Principal::Member.attach_to(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
             // The result is ignored, because the next check finds the lease again if this fails.
-            let only_in = (self.bug != Some(InjectedBug::EndLeasesAsAnyone)).then_some(term);
-            let proposal = Proposal { op, only_in, answer: oneshot::channel().0, _permit: permit() };
+            let required_term = (self.bug != Some(InjectedBug::ForwardLeaseExpiry)).then_some(term);
+            let proposal = Proposal { op, required_term, answer: oneshot::channel().0, _permit: permit() };
             self.input(n, Input::Propose(proposal))?;
         }
         Ok(())

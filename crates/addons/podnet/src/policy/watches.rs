@@ -16,7 +16,7 @@ use netpolicy::handover::Handover;
 use netpolicy::plan::{Plan, plan};
 use netpolicy::pods::{self, Pods};
 use netpolicy::scope::Scope;
-use netpolicy::watches::{Planner, mark_contested};
+use netpolicy::watches::{Planner, mark_reused_addresses};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -78,7 +78,8 @@ impl Watcher {
             ..Config::default()
         };
         let (watcher, stop) = self.child();
-        let informer = watcher.watch(api, config, pods::trim, |old, new| pods::relevant(old) == pods::relevant(new));
+        let informer =
+            watcher.watch(api, config, pods::trim, |old, new| pods::relevant_fields(old) == pods::relevant_fields(new));
         let (listing, scope) = (informer.clone(), scope.clone());
         // Handlers are not called at the end of a list.
         tokio::spawn(async move {
@@ -96,8 +97,8 @@ struct PodWatch {
     _stop: DropGuard,
 }
 
-/// Watches until it is dropped.
-pub(super) struct Subjects {
+/// The informers that policies are resolved with. They stop when this is dropped.
+pub(super) struct PolicyWatches {
     node_name: String,
     watcher: Watcher,
     namespaces: Informer<Namespace>,
@@ -110,7 +111,7 @@ pub(super) struct Subjects {
     _stop: DropGuard,
 }
 
-impl Subjects {
+impl PolicyWatches {
     pub fn start(node_name: &str, watcher: &Watcher) -> Self {
         let (watcher, stop) = watcher.child();
         let trim = |namespace: &mut Namespace| pods::trim_metadata(&mut namespace.metadata);
@@ -128,7 +129,7 @@ impl Subjects {
         }
     }
 
-    /// Waits for everything but the peers.
+    /// Waits until all informers except those of peer pods have synced.
     pub async fn synced(&self) {
         tokio::join!(self.own.informer.synced(), self.namespaces.synced(), self.dns.synced());
     }
@@ -160,7 +161,7 @@ impl Subjects {
         let servers = Vec::from_iter(self.dns.list().iter().map(|slice| dns::stand_in(slice)));
         let (pods, servers) = (Pods::new(&decision.pods, &namespaces), Pods::new(&servers, &namespaces));
         let mut latest = plan(&self.node_name, policies, &pods, &servers);
-        mark_contested(&mut latest, &own);
+        mark_reused_addresses(&mut latest, &own);
         handover.choose(latest, policies, &namespaces, &decision)
     }
 }

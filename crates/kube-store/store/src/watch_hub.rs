@@ -1,5 +1,5 @@
-//! Wakes watchers. A change marks the watches it concerns, per stream, with the revision it
-//! happened at; the stream's task then reads the history from there.
+//! Notifies watch streams of changes. A change *marks* each affected watch with its revision, and wakes the watch's
+//! stream, whose task then reads the history from that revision.
 //!
 //! There is no queue of events. The number of marks is bounded by the number of watches, a slow stream delays no other,
 //! and no event can be dropped.
@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use crate::server::ConnectionId;
 
-/// One watch stream's unread marks.
+/// The watches of one gRPC stream that have unread events.
 #[derive(Debug, Default)]
 pub struct Stream {
     connection: ConnectionId,
@@ -38,7 +38,7 @@ impl Stream {
         }
     }
 
-    /// Returns true if this is the stream's first mark, in which case the caller must wake it.
+    /// Returns true if no watch of the stream was marked before, in which case the caller must wake the stream.
     fn set_mark(&self, watch: i64, revision: i64) -> bool {
         let mut marked = self.marked.lock();
         let first = marked.is_empty();
@@ -85,7 +85,7 @@ impl PartialEq for Watcher {
 impl Eq for Watcher {}
 
 #[derive(Debug)]
-pub struct Hub {
+pub struct WatchHub {
     registry: Mutex<Registry<Watcher>>,
     published: AtomicI64,
     watchers: AtomicUsize,
@@ -94,10 +94,10 @@ pub struct Hub {
     scan_permits: Semaphore,
 }
 
-impl Hub {
-    pub fn new(revision: i64) -> Hub {
+impl WatchHub {
+    pub fn new(revision: i64) -> WatchHub {
         let scan_permits = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-        Hub {
+        WatchHub {
             registry: Mutex::default(),
             published: AtomicI64::new(revision),
             watchers: AtomicUsize::new(0),
@@ -129,7 +129,7 @@ impl Hub {
     }
 
     /// Marks every watch after a snapshot has advanced the state to `revision`, because the changed keys are unknown.
-    pub fn jump(&self, revision: i64) {
+    pub fn mark_all(&self, revision: i64) {
         let registry = self.registry.lock();
         let from = self.published() + 1;
         let wakeups = mark(registry.all().map(|watcher| (watcher, from)));
@@ -172,7 +172,7 @@ fn mark<'a>(watchers: impl Iterator<Item = (&'a Watcher, i64)>) -> Vec<Arc<Strea
 }
 
 /// Streams that have new marks and have not been woken yet.
-#[must_use = "nobody else wakes them"]
+#[must_use = "the streams are not woken until `wake` is called"]
 pub struct PendingWakeups(Vec<Arc<Stream>>);
 
 impl PendingWakeups {

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::metrics::Gauges;
+use crate::metrics::Metrics;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-pub async fn run(gauges: &Gauges) -> Infallible {
+pub async fn run(metrics: &Metrics) -> Infallible {
     let mut warned_at: Option<Instant> = None;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let Some((what, hung)) = gauges.disk_hung() else {
+        let Some((what, hung)) = metrics.stalled_disk() else {
             warned_at = None;
             continue;
         };

@@ -14,7 +14,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tonic::{Code, Status};
 
-use super::Gauges;
+use super::Metrics;
 
 /// All methods of all services, so that their series exist before the first call.
 const METHODS: [(&str, &[&str]); 8] = [
@@ -56,48 +56,59 @@ const METHODS: [(&str, &[&str]); 8] = [
 const UNKNOWN: &str = "unknown";
 const MAX_VERSION_BYTES: usize = 16;
 
-/// Returns the `grpc_type` label of a method.
-fn kind(method: &str) -> &'static str {
-    match method {
-        "Watch" | "LeaseKeepAlive" => "bidi_stream",
-        "Snapshot" | "Observe" => "server_stream",
-        _ => "unary",
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Method {
     grpc_method: &'static str,
     grpc_service: &'static str,
     grpc_type: &'static str,
 }
 
+impl Method {
+    fn new(grpc_service: &'static str, grpc_method: &'static str) -> Method {
+        let grpc_type = match grpc_method {
+            "Watch" | "LeaseKeepAlive" => "bidi_stream",
+            "Snapshot" | "Observe" => "server_stream",
+            _ => "unary",
+        };
+        Method { grpc_method, grpc_service, grpc_type }
+    }
+
+    fn with_code(self, code: Code) -> HandledLabels {
+        // As grpc-go spells them.
+        let grpc_code = match code {
+            Code::Ok => "OK".to_owned(),
+            Code::Cancelled => "Canceled".to_owned(),
+            code => format!("{code:?}"),
+        };
+        HandledLabels { grpc_code, method: self }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct HandledLabels {
     grpc_code: String,
-    grpc_method: &'static str,
-    grpc_service: &'static str,
-    grpc_type: &'static str,
+    #[prometheus(flatten)]
+    method: Method,
 }
 
 /// The labels of `etcd_server_client_requests`: the client's API version, and whether the call is a stream.
-type Client = [(&'static str, String); 2];
+type ClientLabels = [(&'static str, String); 2];
 
-fn client(version: &str, kind: &str) -> Client {
+fn client(version: &str, kind: &str) -> ClientLabels {
     [("client_api_version", version.to_owned()), ("type", kind.to_owned())]
 }
 
 #[derive(Debug)]
-struct Counters {
+struct MethodCounters {
     started: Counter,
     /// Counts the request when the call starts. `None` for bidirectional streams, whose messages are counted as they
     /// arrive.
     received: Option<Counter>,
     /// Counts calls from clients that send no version.
-    anonymous: Counter,
+    unversioned: Counter,
     kind: &'static str,
     sent: Counter,
-    handled_well: Counter,
+    handled_ok: Counter,
     /// The counters for error codes are looked up when they occur.
     handled: Family<HandledLabels, Counter>,
     method: Method,
@@ -105,7 +116,7 @@ struct Counters {
 
 /// A call in flight. If it is dropped without a response, it counts as canceled.
 pub struct Call {
-    counters: Arc<Counters>,
+    counters: Arc<MethodCounters>,
     code: Code,
 }
 
@@ -118,42 +129,39 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let Counters { method, sent, handled_well, handled, .. } = &*self.counters;
+        let MethodCounters { method, sent, handled_ok, handled, .. } = &*self.counters;
         if self.code != Code::Ok {
-            handled.get_or_create(&HandledLabels::new(method.grpc_service, method.grpc_method, self.code)).inc();
+            handled.get_or_create(&method.with_code(self.code)).inc();
         } else if method.grpc_type == "unary" {
-            // A successful stream is still open, and [`Counted`] records its end.
+            // A successful stream is still open, and [`CountedStream`] records its end.
             sent.inc();
-            handled_well.inc();
+            handled_ok.inc();
         }
     }
 }
 
 #[derive(Debug)]
-pub struct Calls {
-    started: Family<Method, Counter>,
+pub struct GrpcMetrics {
     /// The counters of each method, by request path.
-    by_path: HashMap<String, Arc<Counters>>,
+    by_path: HashMap<String, Arc<MethodCounters>>,
+    families: Families,
+}
+
+#[derive(Debug, Default, Clone)]
+struct Families {
+    started: Family<Method, Counter>,
     received: Family<Method, Counter>,
     sent: Family<Method, Counter>,
-    clients: Family<Client, Counter>,
+    clients: Family<ClientLabels, Counter>,
     handled: Family<HandledLabels, Counter>,
 }
 
-impl Default for Calls {
-    fn default() -> Calls {
-        let (started, received, sent) = (Family::default(), Family::default(), Family::default());
-        let mut calls = Calls {
-            started,
-            by_path: HashMap::default(),
-            received,
-            sent,
-            clients: Family::default(),
-            handled: Family::default(),
-        };
+impl Default for GrpcMetrics {
+    fn default() -> GrpcMetrics {
+        let mut calls = GrpcMetrics { by_path: HashMap::default(), families: Families::default() };
         for (grpc_service, methods) in METHODS {
             for grpc_method in methods {
-                let counters = calls.counters(&Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) });
+                let counters = calls.counters(&Method::new(grpc_service, grpc_method));
                 calls.by_path.insert(format!("/{grpc_service}/{grpc_method}"), Arc::new(counters));
             }
         }
@@ -161,47 +169,33 @@ impl Default for Calls {
     }
 }
 
-impl Calls {
-    fn counters(&self, method: &Method) -> Counters {
+impl GrpcMetrics {
+    fn counters(&self, method: &Method) -> MethodCounters {
         let kind = if method.grpc_type == "unary" { "unary" } else { "stream" };
-        let received = self.received.get_or_create(method).clone();
-        Counters {
-            started: self.started.get_or_create(method).clone(),
+        let Families { started, received, sent, clients, handled } = &self.families;
+        let received = received.get_or_create_owned(method);
+        MethodCounters {
+            started: started.get_or_create_owned(method),
             received: (method.grpc_type != "bidi_stream").then_some(received),
-            anonymous: self.clients.get_or_create(&client(UNKNOWN, kind)).clone(),
+            unversioned: clients.get_or_create_owned(&client(UNKNOWN, kind)),
             kind,
-            sent: self.sent.get_or_create(method).clone(),
-            handled_well: self
-                .handled
-                .get_or_create(&HandledLabels::new(method.grpc_service, method.grpc_method, Code::Ok))
-                .clone(),
-            handled: self.handled.clone(),
-            method: method.clone(),
+            sent: sent.get_or_create_owned(method),
+            handled_ok: handled.get_or_create_owned(&method.with_code(Code::Ok)),
+            handled: handled.clone(),
+            method: *method,
         }
     }
 
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("grpc_server_started", "Total number of RPCs started on the server", self.started.clone());
-        registry.register(
-            "grpc_server_handled",
-            "Total number of RPCs completed on the server, regardless of success or failure",
-            self.handled.clone(),
-        );
-        registry.register(
-            "grpc_server_msg_received",
-            "Total number of RPC stream messages received on the server",
-            self.received.clone(),
-        );
-        registry.register(
-            "grpc_server_msg_sent",
-            "Total number of gRPC stream messages sent by the server",
-            self.sent.clone(),
-        );
-        registry.register(
-            "etcd_server_client_requests",
-            "The total number of client requests per client version",
-            self.clients.clone(),
-        );
+        let Families { started, received, sent, clients, handled } = self.families.clone();
+        registry.register("grpc_server_started", "Total number of RPCs started on the server", started);
+        let help = "Total number of RPCs completed on the server, regardless of success or failure";
+        registry.register("grpc_server_handled", help, handled);
+        let help = "Total number of RPC stream messages received on the server";
+        registry.register("grpc_server_msg_received", help, received);
+        registry.register("grpc_server_msg_sent", "Total number of gRPC stream messages sent by the server", sent);
+        let help = "The total number of client requests per client version";
+        registry.register("etcd_server_client_requests", help, clients);
     }
 
     pub fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Call> {
@@ -209,33 +203,15 @@ impl Calls {
         counters.started.inc();
         counters.received.iter().for_each(|received| _ = received.inc());
         match headers.get("client-api-version").and_then(version) {
-            Some(version) => _ = self.clients.get_or_create(&client(version, counters.kind)).inc(),
-            None => _ = counters.anonymous.inc(),
+            Some(version) => _ = self.families.clients.get_or_create(&client(version, counters.kind)).inc(),
+            None => _ = counters.unversioned.inc(),
         }
         Some(Call { counters, code: Code::Cancelled })
     }
 
     /// Counts a message that was received on a bidirectional stream.
-    pub fn asked(&self, grpc_service: &'static str, grpc_method: &'static str) {
-        let labels = Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) };
-        self.received.get_or_create(&labels).inc();
-    }
-
-    fn answers(&self, grpc_service: &'static str, grpc_method: &'static str) -> Counter {
-        let labels = Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) };
-        self.sent.get_or_create(&labels).clone()
-    }
-}
-
-impl HandledLabels {
-    fn new(service: &'static str, method: &'static str, code: Code) -> HandledLabels {
-        // As grpc-go spells them.
-        let grpc_code = match code {
-            Code::Ok => "OK".to_owned(),
-            Code::Cancelled => "Canceled".to_owned(),
-            code => format!("{code:?}"),
-        };
-        HandledLabels { grpc_code, grpc_method: method, grpc_service: service, grpc_type: kind(method) }
+    pub fn count_received(&self, service: &'static str, method: &'static str) {
+        self.families.received.get_or_create(&Method::new(service, method)).inc();
     }
 }
 
@@ -247,28 +223,28 @@ fn version(value: &HeaderValue) -> Option<&str> {
 }
 
 /// A response stream that counts its messages, and counts the call as handled when it is dropped.
-pub struct Counted<S> {
-    answers: S,
-    gauges: Arc<Gauges>,
+pub struct CountedStream<S> {
+    responses: S,
+    metrics: Arc<Metrics>,
     sent: Counter,
-    service: &'static str,
-    method: &'static str,
+    method: Method,
     /// The status to record. It is `Cancelled` until the stream ends or fails.
     code: Code,
 }
 
-impl<S> Counted<S> {
-    pub fn new(answers: S, gauges: Arc<Gauges>, service: &'static str, method: &'static str) -> Counted<S> {
-        let sent = gauges.calls.answers(service, method);
-        Counted { answers, gauges, sent, service, method, code: Code::Cancelled }
+impl<S> CountedStream<S> {
+    pub fn new(responses: S, metrics: Arc<Metrics>, service: &'static str, method: &'static str) -> CountedStream<S> {
+        let method = Method::new(service, method);
+        let sent = metrics.calls.families.sent.get_or_create_owned(&method);
+        CountedStream { responses, metrics, sent, method, code: Code::Cancelled }
     }
 }
 
-impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for Counted<S> {
+impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for CountedStream<S> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let answer = ready!(Pin::new(&mut self.answers).poll_next(cx));
+        let answer = ready!(Pin::new(&mut self.responses).poll_next(cx));
         match &answer {
             Some(Ok(_)) => _ = self.sent.inc(),
             Some(Err(status)) => self.code = status.code(),
@@ -279,8 +255,8 @@ impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for Counted<S> {
     }
 }
 
-impl<S> Drop for Counted<S> {
+impl<S> Drop for CountedStream<S> {
     fn drop(&mut self) {
-        self.gauges.calls.handled.get_or_create(&HandledLabels::new(self.service, self.method, self.code)).inc();
+        self.metrics.calls.families.handled.get_or_create(&self.method.with_code(self.code)).inc();
     }
 }

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use tonic::{Extensions, Request};
+use tonic::Request;
 
 use super::Context;
 use crate::auth::{Caller, Error, Principal};
-use crate::error::Refusal;
+use crate::error::RequestError;
 use crate::peer_cert::CommonName;
 use crate::token::{Simple, Tokens};
 
@@ -26,25 +26,21 @@ impl Credentials {
         let token = TOKEN_FIELDS.iter().find_map(|field| metadata.get(*field));
         Credentials {
             token: token.map(|token| String::from_utf8_lossy(token.as_bytes()).into_owned()),
-            name: common_name(request.extensions()),
+            name: request.extensions().get().cloned(),
         }
     }
 }
 
-fn common_name(extensions: &Extensions) -> Option<CommonName> {
-    extensions.get::<CommonName>().cloned()
-}
-
 impl Context {
     /// Authenticates a request. Fails on a learner.
-    pub async fn admit<T>(&self, request: Request<T>) -> Result<(Principal, T), Refusal> {
+    pub async fn authenticate<T>(&self, request: Request<T>) -> Result<(Principal, T), RequestError> {
         self.check_voter()?;
-        self.admit_to_learner(request).await
+        self.authenticate_on_learner(request).await
     }
 
-    /// Like [`Context::admit`], for requests that a learner also serves. While authentication is disabled, every
+    /// Like [`Context::authenticate`], for requests that a learner also serves. While authentication is disabled, every
     /// request is anonymous.
-    pub async fn admit_to_learner<T>(&self, request: Request<T>) -> Result<(Principal, T), Refusal> {
+    pub async fn authenticate_on_learner<T>(&self, request: Request<T>) -> Result<(Principal, T), RequestError> {
         if !self.shared.authenticator.enabled() {
             return Ok((Principal::Anonymous, request.into_inner()));
         }
@@ -53,14 +49,14 @@ impl Context {
     }
 
     /// Authenticates a request that requires the role `root`.
-    pub async fn admit_admin<T>(&self, request: Request<T>) -> Result<(Principal, T), Refusal> {
-        let (principal, request) = self.admit(request).await?;
+    pub async fn authenticate_admin<T>(&self, request: Request<T>) -> Result<(Principal, T), RequestError> {
+        let (principal, request) = self.authenticate(request).await?;
         self.shared.state.read().auth.guard(&principal).admin()?;
         Ok((principal, request))
     }
 
     /// Authenticates credentials. Used directly for messages on a stream that is already open.
-    pub async fn identify(&self, credentials: &Credentials) -> Result<Principal, Refusal> {
+    pub async fn identify(&self, credentials: &Credentials) -> Result<Principal, RequestError> {
         if !self.shared.authenticator.enabled() {
             return Ok(Principal::Anonymous);
         }
@@ -75,7 +71,7 @@ impl Context {
         Caller { user, revision: self.shared.state.read().auth.revision() }
     }
 
-    async fn bearer(&self, token: &str) -> Result<Caller, Refusal> {
+    async fn bearer(&self, token: &str) -> Result<Caller, RequestError> {
         let tokens = match &self.shared.authenticator.tokens {
             Tokens::Jwt(jwt) => return Ok(jwt.caller(token)?),
             Tokens::Simple(tokens) => tokens,

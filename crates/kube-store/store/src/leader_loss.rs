@@ -6,28 +6,28 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::shared::Shared;
+use crate::shared::SharedState;
 
 /// The number of election timeouts without a leader after which streams fail, as in etcd.
 pub const MAX_LEADERLESS_ELECTIONS: u32 = 3;
 
 /// Checks for a leader once per election timeout, until dropped.
-pub async fn run(shared: &Shared, election_timeout: Duration) -> Infallible {
-    let mut looks = tokio::time::interval(election_timeout);
-    let mut without = 0;
+pub async fn run(shared: &SharedState, election_timeout: Duration) -> Infallible {
+    let mut checks = tokio::time::interval(election_timeout);
+    let mut leaderless_checks = 0;
     loop {
-        looks.tick().await;
-        without = if shared.status.leader() == 0 { without + 1 } else { 0 };
+        checks.tick().await;
+        leaderless_checks = if shared.status.leader() == 0 { leaderless_checks + 1 } else { 0 };
         shared.leaderless.send_if_modified(|leaderless| {
-            let lost = without >= MAX_LEADERLESS_ELECTIONS;
+            let lost = leaderless_checks >= MAX_LEADERLESS_ELECTIONS;
             std::mem::replace(leaderless, lost) != lost
         });
     }
 }
 
-/// Returns once there has been no leader for too long. Never returns unless the client `asked` for a leader.
-pub async fn lost(shared: &Shared, asked: bool) {
-    if !asked {
+/// Returns once there has been no leader for too long. Never returns unless the client `requires_leader` for a leader.
+pub async fn wait(shared: &SharedState, requires_leader: bool) {
+    if !requires_leader {
         return std::future::pending().await;
     }
     let mut leaderless = shared.leaderless.subscribe();
