@@ -72,7 +72,7 @@ impl Autopath {
     /// the first name of its search path.
     ///
     /// It is also empty if `queried` could be the full name of a Service, or of a host of a Service that `exists`.
-    pub fn remaining_names(&self, client: IpAddr, queried: &Name, exists: impl Fn(&Name) -> bool) -> Vec<Name> {
+    pub(crate) fn remaining_names(&self, client: IpAddr, queried: &Name, exists: impl Fn(&Name) -> bool) -> Vec<Name> {
         let labels = Vec::from_iter(queried.iter());
         let depth = self.services.iter().len();
         let Some((namespace, short @ [_, _, ..])) = labels[..labels.len().saturating_sub(depth)].split_last() else {
@@ -89,7 +89,7 @@ impl Autopath {
 }
 
 /// Removes the fields of a pod that kube-dns does not read.
-pub fn trim(pod: &mut Pod) {
+pub(crate) fn trim(pod: &mut Pod) {
     let Pod { mut metadata, spec, status } = std::mem::take(pod);
     (metadata.managed_fields, metadata.annotations, metadata.labels, metadata.owner_references) = Default::default();
     pod.metadata = metadata;

@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Notify, Semaphore};
 
 /// The Node annotation in which the kubelet lists the host's addresses that are not in the Node's status.
-pub const OTHER_ADDRESSES: &str = "coxswain.io/other-addresses";
+pub(crate) const OTHER_ADDRESSES: &str = "coxswain.io/other-addresses";
 const PRIVATE_NETWORKS: &str =
     "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 169.254.0.0/16 198.18.0.0/15 240.0.0.0/4
     fc00::/7 fe80::/9";
@@ -53,7 +53,7 @@ impl Clients {
     }
 
     /// Waits until an unknown client has sent a query.
-    pub async fn first_unknown_query(&self) {
+    pub(crate) async fn first_unknown_query(&self) {
         self.first_unknown.notified().await;
     }
 
@@ -78,7 +78,7 @@ impl Clients {
 
     /// Like [`Self::admit`], but waits briefly for an unknown client: a new pod can query before its status has its
     /// address.
-    pub async fn admit_or_wait(&self, ip: IpAddr) -> bool {
+    pub(crate) async fn admit_or_wait(&self, ip: IpAddr) -> bool {
         if self.contains(ip.to_canonical()) {
             return true;
         }
@@ -97,7 +97,7 @@ impl Clients {
     }
 
     /// Returns whether `ip` may query. Refusals are logged at growing intervals, because any host can cause them.
-    pub fn admit(&self, ip: IpAddr) -> bool {
+    pub(crate) fn admit(&self, ip: IpAddr) -> bool {
         if self.contains(ip.to_canonical()) {
             return true;
         }
@@ -130,7 +130,7 @@ fn hosts<'a>(addresses: impl Iterator<Item = &'a str>) -> impl Iterator<Item = I
 }
 
 /// A Node's addresses and pod CIDRs.
-pub fn node_networks(node: &Node) -> Vec<IpNet> {
+pub(crate) fn node_networks(node: &Node) -> Vec<IpNet> {
     let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten()).map(|one| &*one.address);
     let others = node.metadata.annotations.iter().filter_map(|all| all.get(OTHER_ADDRESSES));
     let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
@@ -139,7 +139,7 @@ pub fn node_networks(node: &Node) -> Vec<IpNet> {
 }
 
 /// Returns a Pod's addresses, or none if it has terminated, because they may have been reassigned.
-pub fn pod_networks(pod: &Pod) -> Vec<IpNet> {
+pub(crate) fn pod_networks(pod: &Pod) -> Vec<IpNet> {
     let active = pod.status.iter().filter(|status| !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")));
     hosts(active.flat_map(|status| status.pod_ips.iter().flatten()).map(|one| &*one.ip)).collect()
 }

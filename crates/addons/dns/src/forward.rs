@@ -35,7 +35,7 @@ const MAX_DATAGRAM_BYTES: usize = 8192;
 const MAX_MISMATCHED: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     #[error("no upstream DNS server is configured")]
     NoServer,
     #[error("too many concurrent upstream DNS queries")]
@@ -101,7 +101,12 @@ impl Forwarder {
     }
 
     /// Returns the cached response, or that of the first server that responds.
-    pub async fn query_upstream(&self, name: &Name, record_type: RecordType, dnssec: Dnssec) -> Result<Message, Error> {
+    pub(crate) async fn query_upstream(
+        &self,
+        name: &Name,
+        record_type: RecordType,
+        dnssec: Dnssec,
+    ) -> Result<Message, Error> {
         let key = (LowerName::new(name), record_type, dnssec);
         if let Some(message) = self.cache.get(&key, Instant::now()) {
             self.hits.inc();

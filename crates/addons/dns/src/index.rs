@@ -17,7 +17,7 @@ const SPEC_VERSION: &str = "1.1.0";
 const NEGATIVE_TTL: u32 = 5;
 
 /// The namespace and name of a Service.
-pub type Key = (String, String);
+pub(crate) type Key = (String, String);
 
 pub struct Index {
     zone: Name,
@@ -84,7 +84,7 @@ impl Index {
     }
 
     /// Returns the SOA record, which says how long a negative response may be cached.
-    pub fn soa(&self) -> &Record {
+    pub(crate) fn soa(&self) -> &Record {
         &self.soa
     }
 

@@ -5,7 +5,7 @@
 //! names are answered from memory, so they resolve while the API server is down.
 
 pub mod autopath;
-pub mod cache;
+mod cache;
 pub mod clients;
 pub mod cluster;
 pub mod config;
@@ -14,7 +14,7 @@ pub mod handler;
 pub mod index;
 pub mod metrics;
 pub mod records;
-pub mod resolv_conf;
+mod resolv_conf;
 pub mod run;
 pub mod server;
 mod tcp;

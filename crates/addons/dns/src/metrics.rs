@@ -123,11 +123,11 @@ impl Metrics {
         }
     }
 
-    pub fn count_autopath(&self) {
+    pub(crate) fn count_autopath(&self) {
         self.autopath_successes.get_or_create(&[("server", SERVER)]).inc();
     }
 
-    pub fn request(&self, record_type: RecordType, tcp: bool, ipv4: bool) {
+    pub(crate) fn request(&self, record_type: RecordType, tcp: bool, ipv4: bool) {
         let labels = RequestLabels {
             server: SERVER,
             zone: ".",

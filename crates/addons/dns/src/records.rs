@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 /// The TTL of cluster records, in seconds.
-pub const TTL: u32 = 5;
+pub(crate) const TTL: u32 = 5;
 /// The total weight that is divided among the SRV records of one name. Each gets at least 1.
 const SRV_WEIGHT: usize = 100;
 

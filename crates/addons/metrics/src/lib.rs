@@ -2,10 +2,10 @@
 //!
 //! [`api`] serves requests, [`collector`] scrapes the kubelets, and [`sample`] parses their metrics.
 
-pub mod api;
-pub mod collector;
+mod api;
+mod collector;
 pub mod flags;
-pub mod sample;
+mod sample;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

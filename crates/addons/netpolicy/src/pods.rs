@@ -47,7 +47,7 @@ impl<'a> Pods<'a> {
     }
 
     /// A namespace that has not been seen yet matches nothing: without its labels, it would pass every `NotIn`.
-    pub fn in_namespaces(&self, wanted: &LabelSelector) -> Vec<&AddressedPod<'a>> {
+    pub(crate) fn in_namespaces(&self, wanted: &LabelSelector) -> Vec<&AddressedPod<'a>> {
         let matching = self.namespace_labels.iter().filter(|(_, labels)| selector::matches(wanted, **labels));
         matching.flat_map(|(namespace, _)| self.in_namespace(namespace)).collect()
     }

@@ -22,7 +22,7 @@ use crate::plan::host_ips;
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub struct Balancers {
+pub(crate) struct Balancers {
     node_name: String,
     pool: Vec<Range>,
     nodes: Informer<Node>,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::config::Config;
 
 /// The name of the configuration file. The runtime uses the file that sorts first.
-pub const FILE_NAME: &str = "10-coxswain.conflist";
+pub(crate) const FILE_NAME: &str = "10-coxswain.conflist";
 /// A symlink to our file that sorts before digits and letters. See [`crate::precedence`].
 pub(crate) const OVERRIDE_NAME: &str = "+coxswain.conflist";
 pub(crate) const NETWORK_NAME: &str = "coxswain";
@@ -51,7 +51,7 @@ pub(crate) fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>
     format!("{list:#}\n")
 }
 
-pub fn is_written(dir: &Path) -> bool {
+pub(crate) fn is_written(dir: &Path) -> bool {
     dir.join(FILE_NAME).exists()
 }
 

@@ -24,7 +24,7 @@ impl Metrics {
 }
 
 #[derive(Debug, Clone)]
-pub struct PolicyMetrics {
+pub(crate) struct PolicyMetrics {
     pub sync_duration: Histogram,
     pub sync_errors: Counter,
     pub writes: Counter,

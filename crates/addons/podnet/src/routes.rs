@@ -16,7 +16,7 @@ use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_conne
 use tokio::sync::Notify;
 
 /// `proto 99` in `ip route`, which rtnetlink.h assigns to Open/R. Routes on existing nodes have this number.
-pub const PROTOCOL: RouteProtocol = RouteProtocol::OpenR;
+pub(crate) const PROTOCOL: RouteProtocol = RouteProtocol::OpenR;
 const UNREACHABLE: (RouteProtocol, RouteType) = (RouteProtocol::Kernel, RouteType::Unreachable);
 
 /// Opens a netlink connection that receives no notifications.
@@ -128,7 +128,7 @@ impl Netlink {
     }
 
     /// Returns the smallest MTU of the links with these indices.
-    pub async fn least_mtu(&self, links: BTreeSet<u32>) -> Result<Option<u32>, rtnetlink::Error> {
+    pub(crate) async fn least_mtu(&self, links: BTreeSet<u32>) -> Result<Option<u32>, rtnetlink::Error> {
         let mut attributes = Vec::new();
         for index in links {
             let link = self.handle.link().dump().match_ifindex(index).execute().try_next().await?;
@@ -138,7 +138,7 @@ impl Netlink {
     }
 
     /// Deletes a link, if there is one of that name.
-    pub async fn delete_link(&self, name: &str) -> anyhow::Result<()> {
+    pub(crate) async fn delete_link(&self, name: &str) -> anyhow::Result<()> {
         let Some(link) = self.link(name).await? else { return Ok(()) };
         let deleted = self.handle.link().del_ifindex(link.header.index).execute().await;
         deleted.with_context(|| format!("cannot delete network interface {name}"))

@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use ipnet::IpNet;
 
-pub const MASQUERADE_CHAIN: &str = "COX-PODNET-MASQ";
-pub const FORWARD_CHAIN: &str = "COX-PODNET-FWD";
+const MASQUERADE_CHAIN: &str = "COX-PODNET-MASQ";
+const FORWARD_CHAIN: &str = "COX-PODNET-FWD";
 
 /// The number of rules in each of our chains.
 const MASQUERADE_RULES: usize = 4;
@@ -50,7 +50,7 @@ fn masquerade(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> Strin
 }
 
 /// Returns whether all rules of [`render`] exist. Flushing a table leaves its chains, but empty.
-pub fn are_present(save: &str) -> bool {
+pub(crate) fn are_present(save: &str) -> bool {
     JUMPS.iter().all(|(table, chain, from, _)| {
         let wanted = if *table == "nat" { MASQUERADE_RULES } else { FORWARD_RULES };
         let own = table_lines(save, table).filter(|line| line.starts_with(&format!("-A {chain} "))).count();

@@ -30,9 +30,9 @@ use crate::plan::Plan;
 use crate::routes::{Hop, Netlink, Routes};
 
 /// The device names for IPv4 and for IPv6.
-pub const DEVICES: [&str; 2] = ["cox-vxlan4", "cox-vxlan6"];
+pub(crate) const DEVICES: [&str; 2] = ["cox-vxlan4", "cox-vxlan6"];
 pub const PORT: u16 = 4789;
-pub const VNI: u32 = 244;
+pub(crate) const VNI: u32 = 244;
 /// The size of the inner Ethernet header and the outer VXLAN, UDP and IP headers, for IPv4 and for IPv6.
 const OVERHEAD_BYTES: [u32; 2] = [14 + 8 + 8 + 20, 14 + 8 + 8 + 40];
 const ETHERNET_MTU: u32 = 1500;

@@ -32,7 +32,7 @@ impl ProxyHealth {
         Self { timeout, state: Mutex::new(State { eligible: true, ..State::default() }) }
     }
 
-    pub fn queued(&self, family: proxyrules::Family, now: Timestamp) {
+    pub(crate) fn queued(&self, family: proxyrules::Family, now: Timestamp) {
         self.state.lock().pending_since[family as usize].get_or_insert(now);
     }
 
@@ -42,7 +42,7 @@ impl ProxyHealth {
         state.last_updated = Some(now);
     }
 
-    pub fn set_eligible(&self, eligible: bool) {
+    pub(crate) fn set_eligible(&self, eligible: bool) {
         self.state.lock().eligible = eligible;
     }
 

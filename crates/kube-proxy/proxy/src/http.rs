@@ -29,7 +29,7 @@ pub struct Page {
 }
 
 /// Returns the response for a path, or `None` for 404.
-pub type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
+pub(crate) type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
 
 /// Serves until the token is cancelled. Closes connections to local addresses that `is_served` rejects.
 pub async fn serve(

@@ -21,7 +21,7 @@ impl KernelRules {
     }
 
     /// The UDP frontends that have rules. A host without the mode's command has none.
-    pub async fn udp_frontends(self) -> Result<BTreeSet<Frontend>, Error> {
+    pub(crate) async fn udp_frontends(self) -> Result<BTreeSet<Frontend>, Error> {
         if self.mode == Mode::Iptables {
             return match self.iptables().save().await {
                 Err(error) if error.is_not_installed() => Ok(BTreeSet::new()),

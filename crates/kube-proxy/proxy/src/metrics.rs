@@ -11,18 +11,18 @@ use prometheus_client::registry::{Metric, Registry};
 use proxyrules::{Mode, RuleSet, Stats, Table};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ByFamily {
+pub(crate) struct ByFamily {
     ip_family: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ByTable {
+pub(crate) struct ByTable {
     table: &'static str,
     ip_family: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ByPolicy {
+pub(crate) struct ByPolicy {
     traffic_policy: &'static str,
     ip_family: &'static str,
 }
@@ -134,16 +134,16 @@ impl FamilyMetrics {
         self.all.services_pending.get_or_create(&self.key()).inc();
     }
 
-    pub fn endpoints_changed(&self) {
+    pub(crate) fn endpoints_changed(&self) {
         self.all.endpoint_changes.get_or_create(&self.key()).inc();
         self.all.endpoints_pending.get_or_create(&self.key()).inc();
     }
 
-    pub fn queued(&self, now_seconds: i64) {
+    pub(crate) fn queued(&self, now_seconds: i64) {
         self.all.last_queued.get_or_create(&self.key()).set(now_seconds);
     }
 
-    pub fn clear_pending(&self) {
+    pub(crate) fn clear_pending(&self) {
         self.all.services_pending.get_or_create(&self.key()).set(0);
         self.all.endpoints_pending.get_or_create(&self.key()).set(0);
     }
@@ -155,7 +155,7 @@ impl FamilyMetrics {
         self.all.last_sync.get_or_create(&self.key()).set(now_seconds);
     }
 
-    pub fn write_failed(&self, mode: Mode, full: bool) {
+    pub(crate) fn write_failed(&self, mode: Mode, full: bool) {
         if mode == Mode::Nftables {
             self.all.nftables_failures.get_or_create(&self.key()).inc();
             return;
@@ -166,7 +166,7 @@ impl FamilyMetrics {
         }
     }
 
-    pub fn programmed(&self, seconds_after_trigger: f64) {
+    pub(crate) fn programmed(&self, seconds_after_trigger: f64) {
         self.all.network_programming.get_or_create(&self.key()).observe(seconds_after_trigger);
     }
 

@@ -13,7 +13,7 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The fields of a Node that affect the proxy. Changes to other fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeInfo {
+pub(crate) struct NodeInfo {
     pub ips: BTreeSet<IpAddr>,
     pub zone: Option<String>,
     pub pod_cidrs: Vec<IpNet>,
@@ -39,13 +39,13 @@ impl NodeInfo {
     }
 
     /// Returns whether the rules can be rendered. NodeCIDR detection needs the node's pod CIDR first.
-    pub fn is_sufficient(&self, config: &Config) -> bool {
+    pub(crate) fn is_sufficient(&self, config: &Config) -> bool {
         config.detect_local != DetectLocalMode::NodeCidr || !self.pod_cidrs.is_empty()
     }
 }
 
 /// The configuration of the rules of one family.
-pub fn rules_config(
+pub(crate) fn rules_config(
     config: &Config,
     node_info: &NodeInfo,
     family: Family,

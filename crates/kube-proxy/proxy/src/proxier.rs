@@ -93,7 +93,7 @@ impl Proxier {
     }
 
     /// Applies a new configuration after the Node has changed.
-    pub fn node_changed(&self, config: proxyrules::Config) {
+    pub(crate) fn node_changed(&self, config: proxyrules::Config) {
         if *self.model.lock().config() != config {
             self.model.lock().set_config(config);
             self.full_wanted.store(true, Ordering::Release);

@@ -49,7 +49,7 @@ impl Jump {
     }
 
     /// Inserts the jump at the top, because other programs' rules might accept or drop the packet first.
-    pub fn insert_line(&self) -> String {
+    pub(crate) fn insert_line(&self) -> String {
         let Self { from, to, comment, matches, .. } = self;
         let comment = if comment.is_empty() { String::new() } else { format!("-m comment --comment \"{comment}\" ") };
         format!("-I {from} {matches}{comment}-j {to}")

@@ -54,7 +54,7 @@ impl Protocol {
     }
 
     /// Returns the lower-case name, which iptables and the chain hashes use.
-    pub fn as_lower(self) -> &'static str {
+    pub(crate) fn as_lower(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
             Self::Udp => "udp",

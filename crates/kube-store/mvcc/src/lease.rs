@@ -23,7 +23,7 @@ use bytes::Bytes;
 use crate::error::Error;
 
 /// etcd's limit, which is about 285 years.
-pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
+const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 /// The size that a lease counts against the quota, without its keys.
 pub const LEASE_BYTES: usize = 300;
 /// After a leader change, only leases with at least this many keys are staggered. Those of locks expire on time.

@@ -81,7 +81,7 @@ impl PackedVersion {
 
 /// The fields of a version that can be read without decompressing it.
 #[derive(Clone, Copy)]
-pub struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     pub key: &'a Bytes,
     /// Empty if it is compressed.
     pub value: &'a [u8],
@@ -103,7 +103,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Gives access to the key, revisions and lease of a version.
-pub trait HasFields {
+pub(crate) trait HasFields {
     fn fields(&self) -> Fields<'_>;
 }
 

@@ -125,7 +125,7 @@ pub struct TxnResult {
 
 impl Txn {
     /// Whether no branch, taken or not, could write.
-    pub fn is_read_only(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         let reads = |op: &Op| match op {
             Op::Range(_) => true,
             Op::Put(_) | Op::Delete(_) => false,

@@ -5,17 +5,17 @@ use crate::error::Error;
 /// Receives a key and its value.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 
-pub const LEAF: u8 = 1;
+pub(crate) const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 
 /// The sizes of a table's keys and values, where fixed. Otherwise each page lists where they end, in four bytes each.
 #[derive(Clone, Copy, Default)]
-pub struct Widths {
+pub(crate) struct Widths {
     pub key: Option<usize>,
     pub value: Option<usize>,
 }
 
-pub struct Pointer {
+pub(crate) struct Pointer {
     /// From the lowest bit: 20 bits of index, 20 of region, 19 reserved, and 5 for the logarithm of the size.
     page: u64,
     checksum: [u8; 16],
@@ -32,7 +32,7 @@ impl Pointer {
         (flag != 0).then(|| Self::at(bytes, at, at + 8)).transpose()
     }
 
-    pub fn region(&self) -> u64 {
+    pub(crate) fn region(&self) -> u64 {
         (self.page >> 20) & 0xf_ffff
     }
 
@@ -55,7 +55,7 @@ pub fn checksum(bytes: &[u8]) -> [u8; 16] {
     twox_hash::XxHash3_128::oneshot(bytes).to_le_bytes()
 }
 
-pub fn array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Error> {
+pub(crate) fn array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Error> {
     bytes.get(at..).and_then(|rest| rest.first_chunk()).copied().ok_or(Error::Corrupt)
 }
 

@@ -31,11 +31,11 @@ pub use tls::Tls;
 pub use unsupported::check_environment;
 
 /// The etcd version that kube-store reports. Clients use it to detect which features are supported.
-pub const ETCD_VERSION: &str = "3.6.6";
+pub(crate) const ETCD_VERSION: &str = "3.6.6";
 /// The reported cluster version. As in etcd, its patch number is 0, because all patch releases are compatible.
-pub const CLUSTER_VERSION: &str = "3.6.0";
+pub(crate) const CLUSTER_VERSION: &str = "3.6.0";
 /// How far a gRPC message may exceed `--max-request-bytes`.
-pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
+pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
@@ -45,7 +45,7 @@ const LOG_LEVELS: [&str; 6] = ["debug", "info", "warn", "error", "panic", "fatal
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// The upper limit of `--max-request-bytes`.
-pub const MAX_REQUEST_BYTES: usize = 64 << 20;
+pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 20;
 
 /// Raft-replicated key-value store that serves the etcd v3 API
 #[derive(Debug, Clone, Parser)]
@@ -338,7 +338,7 @@ pub struct Config {
 }
 
 impl Config {
-    pub fn election_timeout(&self) -> Duration {
+    pub(crate) fn election_timeout(&self) -> Duration {
         self.tick * u32::try_from(self.election_ticks).unwrap_or(u32::MAX)
     }
 }
@@ -514,7 +514,7 @@ fn parse_url(flag: &str, text: &str) -> Result<Url> {
 }
 
 /// Returns whether the URL has an explicit port. A parsed URL does not distinguish its scheme's default port from none.
-pub fn has_port(url: &str) -> bool {
+pub(crate) fn has_port(url: &str) -> bool {
     let port = url.trim_end_matches('/').rsplit_once(':').map_or("", |(_, port)| port);
     port.parse::<u16>().is_ok()
 }

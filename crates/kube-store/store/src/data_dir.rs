@@ -34,7 +34,7 @@ use crate::state::{BOOTSTRAP_ENTRY, State};
 
 const RESTORING: &str = "restoring";
 
-pub struct DataDir {
+pub(crate) struct DataDir {
     pub member_id: u64,
     pub state: State,
     pub wal: Wal,
@@ -219,7 +219,7 @@ fn create(member: &Path) -> Result<()> {
 }
 
 /// The lock files of the data directory, and of the WAL directory if that is elsewhere.
-pub type Locks = (File, Option<File>);
+pub(crate) type Locks = (File, Option<File>);
 
 /// Locks the directories against other processes until the result is dropped.
 pub fn lock(config: &Config) -> Result<Locks> {

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The most leases that are revoked in one round. The rest follow in the next.
-pub const MAX_REVOKED_PER_ROUND: usize = 500;
+const MAX_REVOKED_PER_ROUND: usize = 500;
 /// How long to wait before a revocation that failed is tried again.
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 

@@ -33,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// that.
 const COALESCE_DELAY: Duration = Duration::from_millis(50);
 
-pub struct Enforcer {
+pub(crate) struct Enforcer {
     node_name: String,
     bridge_name: String,
     watcher: Watcher,
@@ -97,7 +97,7 @@ impl Enforcer {
         })
     }
 
-    pub fn is_enforced(&self) -> watch::Receiver<bool> {
+    pub(crate) fn is_enforced(&self) -> watch::Receiver<bool> {
         self.enforced.subscribe()
     }
 

@@ -10,7 +10,7 @@ use super::{Settings, split};
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct FileTls {
+pub(crate) struct FileTls {
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
     pub trusted_ca_file: Option<PathBuf>,
@@ -69,13 +69,13 @@ fn validate_port(prefix: &str, files: [File; 3], (crl_flag, crl): (&str, File), 
     Ok(Some(Tls { cert, key, client_cert_auth, ca: ca.clone(), crl: crl.clone() }))
 }
 
-pub fn for_client_port(settings: &Settings) -> Result<Option<Tls>> {
+pub(crate) fn for_client_port(settings: &Settings) -> Result<Option<Tls>> {
     let files = [&settings.cert_file, &settings.key_file, &settings.trusted_ca_file];
     validate_port("", files, ("client-crl-file", &settings.client_crl_file), settings.client_cert_auth)
 }
 
 /// Returns the peer TLS settings. If no peer URL uses https, a certificate without a CA is accepted and ignored.
-pub fn for_peer_port(settings: &Settings) -> Result<Option<Tls>> {
+pub(crate) fn for_peer_port(settings: &Settings) -> Result<Option<Tls>> {
     let files = [&settings.peer_cert_file, &settings.peer_key_file, &settings.peer_trusted_ca_file];
     let tls =
         validate_port("peer-", files, ("peer-crl-file", &settings.peer_crl_file), settings.peer_client_cert_auth)?;
@@ -89,7 +89,7 @@ pub fn for_peer_port(settings: &Settings) -> Result<Option<Tls>> {
     Ok(tls)
 }
 
-pub fn policy(settings: &Settings) -> Result<Policy> {
+pub(crate) fn policy(settings: &Settings) -> Result<Policy> {
     let (min, max, suites) = (&settings.tls_min_version, &settings.tls_max_version, &settings.cipher_suites);
     Policy::new(min, max, split(suites)).with_context(|| match Policy::new(min, max, []) {
         Ok(_) => format!("--cipher-suites={suites}"),

@@ -36,11 +36,11 @@ impl PeerClient {
     }
 
     /// Renews a lease on the leader, and returns its TTL.
-    pub async fn renew(&mut self, id: i64) -> Result<RenewResponse, Status> {
+    pub(crate) async fn renew(&mut self, id: i64) -> Result<RenewResponse, Status> {
         self.client.renew(self.identity.request(RenewRequest { id }, self.to)).await.map(Response::into_inner)
     }
 
-    pub async fn remaining(&mut self, id: i64) -> Result<RenewResponse, Status> {
+    pub(crate) async fn remaining(&mut self, id: i64) -> Result<RenewResponse, Status> {
         self.client.remaining(self.identity.request(RenewRequest { id }, self.to)).await.map(Response::into_inner)
     }
 

@@ -35,7 +35,7 @@ pub struct Identity {
 }
 
 /// Returns whether the error means that the sender is permanently rejected.
-pub fn is_permanent_rejection(refusal: &Status) -> bool {
+pub(crate) fn is_permanent_rejection(refusal: &Status) -> bool {
     refusal.code() == Code::PermissionDenied && [REMOVED, DATA_DIR_REPLACED].contains(&refusal.message())
 }
 

@@ -36,7 +36,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection failure is logged once per this many attempts.
 const LOG_EVERY: u32 = 100;
 
-pub struct Link {
+pub(crate) struct Link {
     pub urls: Vec<String>,
     pub channel: Channel,
     queue: mpsc::Sender<Vec<Message>>,
@@ -71,7 +71,7 @@ impl Link {
         taken
     }
 
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.connected.load(Ordering::Relaxed)
     }
 }

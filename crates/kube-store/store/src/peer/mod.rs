@@ -41,7 +41,7 @@ use link::Link;
 const FLUSH_TIME: Duration = Duration::from_secs(1);
 
 /// The other members of the cluster, each with its stream of Raft messages.
-pub struct Peers {
+pub(crate) struct Peers {
     identity: Identity,
     connector: Connector,
     inputs: UnboundedSender<Input>,
@@ -82,12 +82,12 @@ impl Peers {
         self.links.lock().get(&id).map(|link| PeerClient::new(link.channel.clone(), self.identity.clone(), id))
     }
 
-    pub fn is_fully_removed(&self, id: u64) -> bool {
+    pub(crate) fn is_fully_removed(&self, id: u64) -> bool {
         self.removed_peers.lock().contains(&id)
     }
 
     /// Returns whether the message stream to a peer is open.
-    pub fn is_connected(&self, id: u64) -> bool {
+    pub(crate) fn is_connected(&self, id: u64) -> bool {
         self.links.lock().get(&id).is_some_and(Link::is_connected)
     }
 }

@@ -6,7 +6,7 @@ use raft::prelude::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 
 use crate::pb::kvraft::{LogEntry, RaftMessage, SnapshotMark};
 
-pub fn to_wire(message: Message) -> RaftMessage {
+pub(crate) fn to_wire(message: Message) -> RaftMessage {
     RaftMessage {
         r#type: u32::try_from(message.msg_type).expect("message types are small"),
         to: message.to,

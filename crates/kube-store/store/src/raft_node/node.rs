@@ -30,7 +30,7 @@ const MAX_INPUTS: usize = 1_024;
 const MAX_INPUT_BYTES: usize = 32 << 20;
 /// A removed member keeps running for this many election timeouts, without serving clients. Its peers may need its
 /// votes or acknowledgments to learn that the removal is committed.
-pub const REMOVED_ELECTIONS: u32 = 3;
+const REMOVED_ELECTIONS: u32 = 3;
 
 /// The time that the peer links get to write their queued messages before a slow command is applied.
 const SEND_DELAY: Duration = Duration::from_millis(2);

@@ -24,7 +24,7 @@ const TICK: u64 = 10;
 /// A small limit, so that checkpoints often fall behind.
 const MAX_UNSAVED_BYTES: usize = 500;
 const MAX_WAITING_BYTES: u64 = 1_500;
-pub const ELECTION_TICKS: usize = 10;
+const ELECTION_TICKS: usize = 10;
 /// How long a removed member keeps running, as in the real node.
 pub const REMOVED_GRACE: u64 = TICK * 10 * 3;
 
