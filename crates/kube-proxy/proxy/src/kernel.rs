@@ -6,12 +6,12 @@ use netfilter::{Error, Iptables, nft};
 use proxyrules::{Family, Frontend, Mode, Observed, Probe, Sync};
 
 #[derive(Debug, Clone, Copy)]
-pub struct Kernel {
+pub struct KernelRules {
     pub mode: Mode,
     pub family: Family,
 }
 
-impl Kernel {
+impl KernelRules {
     /// Reads the existing chains and jumps, for a full sync.
     pub async fn observe(self) -> Result<Observed, Error> {
         Ok(match self.mode {
@@ -21,7 +21,7 @@ impl Kernel {
     }
 
     /// The UDP frontends that have rules. A host without the mode's command has none.
-    pub async fn udp_frontends(self) -> Result<BTreeSet<Frontend>, Error> {
+    pub(crate) async fn udp_frontends(self) -> Result<BTreeSet<Frontend>, Error> {
         if self.mode == Mode::Iptables {
             return match self.iptables().save().await {
                 Err(error) if error.is_not_installed() => Ok(BTreeSet::new()),

@@ -1,11 +1,12 @@
-//! Converts Raft messages to and from our own protobuf types, so that no other decoder sees a peer's bytes.
+//! Converts Raft messages to and from our own protobuf types, so that raft-rs's own decoder never parses a peer's
+//! bytes.
 
 use bytes::Bytes;
 use raft::prelude::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 
 use crate::pb::kvraft::{LogEntry, RaftMessage, SnapshotMark};
 
-pub fn to_wire(message: Message) -> RaftMessage {
+pub(crate) fn to_wire(message: Message) -> RaftMessage {
     RaftMessage {
         r#type: u32::try_from(message.msg_type).expect("message types are small"),
         to: message.to,
