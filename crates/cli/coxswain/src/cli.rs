@@ -120,7 +120,7 @@ enum Command {
     #[command(subcommand)]
     Image(ImageCommand),
     /// List the built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
-    Volumes(host_setup::volumes::Volumes),
+    Volumes(host_volumes::Volumes),
     /// Explain why an object is broken, or scan a namespace or cluster for problems
     #[command(after_help = WHY_EXIT_CODES)]
     Why(Box<api_commands::Why>),

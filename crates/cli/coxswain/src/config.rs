@@ -13,6 +13,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use host_setup::registry_syntax;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -105,7 +106,7 @@ impl Config {
                 bail!("extra argument {arg:?} of {component} is not a flag; write it as --flag=value");
             }
         }
-        let is_url = |url: &String| crate::registries::parse_url(url).is_some();
+        let is_url = |url: &String| registry_syntax::parse_url(url).is_some();
         ensure!(self.proxy.urls().all(is_url), "a proxy must be a URL, such as http://proxy.example.com:3128");
         self.registries.iter().try_for_each(|(host, registry)| crate::registries::validate(host, registry))
     }

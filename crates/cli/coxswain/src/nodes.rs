@@ -90,7 +90,7 @@ pub fn remove(
         "{name} is the only node; add another first, or delete the cluster with `{wipe}`"
     );
     data_dir::check_unmounted(std::slice::from_ref(&node.dir))?;
-    host_setup::volumes::check_stranded(cluster.api(), &node.name, "coxswain", abandon_volumes)?;
+    host_volumes::check_stranded(cluster.api(), &node.name, "coxswain", abandon_volumes)?;
     for port in cluster.settings.ports.extract_if(.., |port| port.node == name) {
         eprintln!("warning: host port {} is no longer published, because {name} is being removed", port.host);
     }

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use host_setup::registries::syntax;
-pub use host_setup::registries::syntax::{loopback, parse_url, quote};
+use host_setup::registry_syntax::{self as syntax, loopback, quote};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

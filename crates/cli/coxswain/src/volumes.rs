@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use host_setup::volumes::VolumeHost;
+use host_volumes::VolumeHost;
 
 use crate::cluster::Cluster;
 use crate::config::{Mount, NodeSettings};
@@ -52,5 +52,5 @@ pub fn of(cluster: Cluster) -> anyhow::Result<VolumeHost> {
         });
         mapped.max_by_key(|(depth, _)| *depth).map(|(_, path)| path).unwrap_or_default()
     };
-    Ok(VolumeHost::new(api, nodes, parent, Box::new(on_host)))
+    Ok(VolumeHost { api, nodes, parent, on_host: Box::new(on_host), may_list: true })
 }

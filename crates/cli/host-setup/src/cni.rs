@@ -1,7 +1,5 @@
 //! Locates the CNI plugins on a host, and conflicting CNI configurations.
 
-pub mod setup;
-
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

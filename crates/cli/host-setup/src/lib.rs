@@ -1,8 +1,8 @@
 //! The host and cluster setup that `kubeadm` and `coxswain` share.
 //!
 //! - For the daemons: [`daemon_flags`], and the files of the API server's [`security`] settings.
-//! - On the host: [`files`], [`system`], [`certs`], the container [`runtime`], [`cni`] plugins, the [`firewall`],
-//!   [`registries`] and local [`volumes`].
+//! - On the host: [`files`], [`system`], [`certs`], [`cni`] plugins, [`kernel`] modules and containerd's
+//!   [`registry_syntax`].
 //! - Blocking clients: [`rest`] for the API server and [`store_client`] for the store.
 //! - In the cluster: [`built_ins`], [`dns_pods`], [`ingress`], [`monitoring`] and the [`stored_config`].
 //!
@@ -17,21 +17,15 @@ pub mod cni;
 pub mod daemon_flags;
 pub mod dns_pods;
 pub mod files;
-pub mod firewall;
-pub mod images;
 pub mod ingress;
 pub mod kernel;
 pub mod lease_override;
 pub mod monitoring;
-pub mod registries;
+pub mod registry_syntax;
 pub mod rest;
-pub mod rollback;
-pub mod runtime;
 pub mod security;
 pub mod store_client;
 pub mod stored_config;
-pub mod subnets;
 pub mod system;
 pub mod table;
-pub mod volumes;
 pub mod yaml;

@@ -95,7 +95,7 @@ impl Api {
     }
 
     /// Returns a client of the same server whose requests can be upgraded.
-    pub(crate) fn upgradable(&self) -> anyhow::Result<client::kube::Client> {
+    pub fn upgradable(&self) -> anyhow::Result<client::kube::Client> {
         let context = self.context.clone().context("this client has no kubeconfig")?;
         RUNTIME.block_on(client::connect::connect_interactive(*context, "kubeadm"))
     }
@@ -216,13 +216,13 @@ impl Api {
     }
 
     /// Deletes the object at `path`, unless it has been replaced by one with another UID.
-    pub(crate) fn delete_uid(&self, path: &str, uid: &str) -> anyhow::Result<()> {
+    pub fn delete_uid(&self, path: &str, uid: &str) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"uid": uid}});
         self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }
 
     /// Deletes the object at `path`, unless it has changed since it was read.
-    pub(crate) fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
+    pub fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"resourceVersion": api::meta::resource_version(object)}});
         self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }

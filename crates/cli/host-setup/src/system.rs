@@ -1,4 +1,4 @@
-//! Access to the host: programs, systemd units, the hostname, mounts, and the runtime's pods.
+//! Access to the host: programs, systemd units, the hostname and mounts.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use cri::v1::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest, VersionRequest};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use tokio::runtime::{Builder, Runtime};
@@ -73,7 +72,7 @@ fn directory_in(parent: &Path, program: &Path) -> Option<String> {
 }
 
 /// Returns the `/proc` directory of a unit's process, if it is running.
-pub(crate) fn process(unit: &str) -> Option<PathBuf> {
+pub fn process(unit: &str) -> Option<PathBuf> {
     Some(Path::new("/proc").join(systemctl("show --value --property=MainPID", &[unit]).ok()?.trim()))
 }
 
@@ -103,47 +102,6 @@ pub fn in_parallel<T: Send, R: Send>(items: impl IntoIterator<Item = T>, work: i
 /// Returns the hostname in lower case.
 pub fn hostname() -> anyhow::Result<String> {
     Ok(nix::unistd::gethostname().context("cannot read the hostname")?.to_string_lossy().to_lowercase())
-}
-
-/// Returns the name and version of the container runtime, separated by a space.
-pub fn runtime_version(socket: &str) -> anyhow::Result<String> {
-    RUNTIME.block_on(async {
-        let version = cri::Client::new(socket)?.version(VersionRequest::default()).await?;
-        Ok(format!("{} {}", version.runtime_name, version.runtime_version))
-    })
-}
-
-/// Returns the sandbox image from containerd's configuration, because CRI does not report it. containerd 1 and 2 use
-/// different keys.
-pub(crate) fn sandbox_image() -> anyhow::Result<String> {
-    let dump = run("containerd", &["config", "dump"])?;
-    let mut settings = dump.lines().filter_map(|line| line.trim().split_once(" = "));
-    let (_, image) = settings
-        .find(|(name, _)| matches!(*name, "sandbox_image" | "sandbox"))
-        .context("no sandbox image found in the output of `containerd config dump`")?;
-    Ok(image.trim_matches(['"', '\'']).to_owned())
-}
-
-/// Pulls an image through CRI.
-pub fn pull(socket: &str, image: &str) -> anyhow::Result<()> {
-    let image = Some(cri::v1::ImageSpec { image: image.to_owned(), ..Default::default() });
-    let request = cri::v1::PullImageRequest { image, ..Default::default() };
-    RUNTIME.block_on(async { Ok(cri::Client::new(socket)?.pull_image(request).await.map(drop)?) })
-}
-
-/// Stops and removes every pod sandbox. A failure does not stop the removal of the others.
-pub fn remove_pods(socket: &str) -> anyhow::Result<()> {
-    RUNTIME.block_on(async {
-        let runtime = cri::Client::new(socket)?;
-        // A failure to tear down one sandbox's network must not leave the others running.
-        let mut outcome = Ok(());
-        for pod in runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items {
-            let stopped = runtime.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: pod.id.clone() }).await;
-            let removed = runtime.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: pod.id }).await;
-            outcome = outcome.and(stopped).and(removed).map(drop);
-        }
-        Ok(outcome?)
-    })
 }
 
 /// Unmounts everything below a directory, so that removing it does not delete the data of volumes.

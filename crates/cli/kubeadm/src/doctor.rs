@@ -34,6 +34,7 @@ use self::runner::Show;
 use crate::config::Host;
 use crate::health::Health;
 use crate::release::state::State;
+use crate::runtime;
 use crate::{daemons, paths, release};
 
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -237,7 +238,7 @@ const CHECKS: &[Check] = &[
     check(
         "Registries",
         When::Running,
-        |host| host_setup::registries::cluster::check(Ok(peers::api(host)?), host.name()),
+        |host| crate::registries::cluster::check(Ok(peers::api(host)?), host.name()),
         "run `kubeadm registries sync` here, or `kubeadm registries apply FILE` on a control-plane node",
     ),
     check("Clock", When::Running, peers::clock, "run `timedatectl set-ntp true` on both hosts"),
@@ -245,7 +246,7 @@ const CHECKS: &[Check] = &[
     check(
         "Volumes",
         When::Running,
-        |host| peers::api(host).and_then(|_| crate::host_volumes::check(host)),
+        |host| peers::api(host).and_then(|_| crate::volumes::check(host)),
         "follow the advice above; `kubeadm volumes list` shows all volumes",
     ),
     check("Disk", When::Running, disk_latency, "put /var/lib/kube-store on a faster or dedicated disk"),
@@ -354,19 +355,19 @@ fn programs(host: &Host) -> anyhow::Result<String> {
     let missing = ["iptables-restore", "nft"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
     // Another network add-on installs its own plugins.
     let socket = (!host.cluster.podnet.is_off()).then_some(host.local.node_registration.cri_socket.as_str());
-    let plugins = host_setup::cni::problem(&socket.map(host_setup::runtime::cni_dirs).unwrap_or_default());
+    let plugins = host_setup::cni::problem(&socket.map(runtime::cni_dirs).unwrap_or_default());
     none_of(missing.map(|name| format!("{name} is missing")).chain(plugins), "all required programs are installed")
 }
 
 fn runtime(host: &Host) -> anyhow::Result<String> {
     let socket = &host.local.node_registration.cri_socket;
-    let version = system::runtime_version(socket).map_err(host_setup::runtime::explain_disabled_cri)?;
+    let version = runtime::version(socket).map_err(runtime::explain_disabled_cri)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
     if version.starts_with("containerd") && configuration.contains("SystemdCgroup = true") {
         ping_systemd()
             .context("containerd uses the systemd cgroup driver, which requires D-Bus: run `apt install dbus`")?;
     }
-    let missing = host_setup::runtime::missing_programs(socket)?;
+    let missing = runtime::missing_programs(socket)?;
     none_of(missing.iter().map(|program| format!("containerd cannot find {program}")), version)
 }
 

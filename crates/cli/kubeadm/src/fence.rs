@@ -14,14 +14,14 @@ use host_setup::rest::each;
 use host_setup::{files, system};
 use jiff::Timestamp;
 use serde_json::Value;
-use store_recovery::fence::{self, Downtimes, OwnMember, Peers};
-use store_recovery::{quorum, rebuild};
 
 use crate::config::Host;
 use crate::daemons::{self, KEEPER};
 use crate::node_addresses;
 use crate::paths::{DOWNTIMES, STORE, SUPERSEDED};
 use crate::shared::Shared;
+use crate::store_recovery::fence::{self, Downtimes, OwnMember, Peers};
+use crate::store_recovery::{quorum, rebuild};
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// Listing Nodes, and saving a downtime that goes on, happen once in so many periods.

@@ -1,8 +1,15 @@
-//! The ports that a node needs open. `docs/reference.md` lists them too.
+//! The host's firewall, and the ports that a node needs open. `docs/reference.md` lists them too.
 
-use host_setup::firewall::Needs;
-use host_setup::firewall::Port::{self, Tcp, Udp};
+mod chains;
+mod firewalld;
+mod open;
+mod rules;
+mod ufw;
 
+pub use self::chains::{closed_chains, remove_kubelet_chains};
+pub use self::open::{close, closed, open, parse_network, update, warn_if_closed};
+use self::rules::Needs;
+use self::rules::Port::{self, Tcp, Udp};
 use crate::config::Host;
 
 pub fn kubelet_port(host: &Host) -> u16 {
@@ -15,22 +22,21 @@ pub fn needs(host: &Host) -> Needs {
     let kubelet = kubelet_port(host);
     let used =
         |all: &[(bool, &[Port])]| all.iter().filter(|(is, _)| *is).flat_map(|(_, ports)| ports.to_vec()).collect();
-    let mut needs = Needs::default();
-    (needs.addresses, needs.pods) = (host.addresses().collect(), cluster.networking.pod_subnet.all().to_vec());
-    needs.from_nodes = used(&[
+    let from_nodes = used(&[
         (!cluster.podnet.is_off(), &[Udp(if cluster.podnet.is_encrypted() { 51844 } else { 4789 })]),
         (host.has_store(), &[Tcp(2379), Tcp(2380)]),
         (is_control_plane, &[Tcp(fleet::PORT)]),
         (is_control_plane && !cluster.metrics.is_off(), &[Tcp(4443)]),
     ]);
-    needs.from_nodes_and_pods = used(&[
+    let from_nodes_and_pods = used(&[
         (true, &[Tcp(kubelet)]),
         (is_control_plane, &[Tcp(host.address().port())]),
         (is_control_plane && !cluster.dns.is_off(), &[Tcp(53), Udp(53)]),
         (is_monitored, &[Tcp(10249)]),
         (is_monitored && is_control_plane, &[Tcp(2381), Tcp(9153), Tcp(10257), Tcp(10259)]),
     ]);
-    needs
+    let (addresses, pods) = (host.addresses().collect(), cluster.networking.pod_subnet.all().to_vec());
+    Needs { addresses, pods, from_nodes, from_nodes_and_pods }
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! Gives a node its images without a registry: archives from a directory, and the sandbox image.
 
+mod archives;
+
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cri::v1::{ImageSpec, ImageStatusRequest, PullImageRequest};
 use host_setup::system::RUNTIME;
-use host_setup::{dns_pods, files, images, runtime, system};
+use host_setup::{dns_pods, files};
 
-use crate::paths;
+use crate::{paths, runtime};
 
 const SANDBOX_PULL_TIMEOUT: Duration = Duration::from_secs(5);
 const ADD_ON_PULL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -16,8 +18,8 @@ const ADD_ON_PULL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Imports every archive in `dir`, which need not exist. One that fails does not stop the others.
 pub fn import(socket: &str, dir: &Path) -> anyhow::Result<()> {
     let mut failures = Vec::new();
-    for archive in images::archives(dir).with_context(|| format!("cannot list {}", dir.display()))? {
-        match images::import(socket, &archive) {
+    for archive in archives::list(dir).with_context(|| format!("cannot list {}", dir.display()))? {
+        match archives::import(socket, &archive) {
             Ok(()) => println!("[images] imported {}", archive.display()),
             Err(error) => failures.push(format!("failed to import {}: {error:#}", archive.display())),
         }
@@ -47,17 +49,17 @@ pub fn load_pause(socket: &str, name: &str) -> anyhow::Result<()> {
         (std::env::current_exe()?.with_file_name("pause"), Path::new(paths::RELEASES).join("pause.tar"));
     dns_pods::image::write_as(&program, "/pause", name, "65535:65535", &archive)?;
     runtime::load_image(socket, &archive).and(files::remove(&archive))?;
-    images::pin(name, paths::RELEASES.as_ref())
+    archives::pin(name, paths::RELEASES.as_ref())
 }
 
 /// Loads the DNS image of the current release into the runtime at `socket`.
 pub fn load_dns(socket: &str) -> anyhow::Result<()> {
-    let (runtime, archive) = (system::runtime_version(socket)?, format!("{}/kube-dns.tar", paths::RELEASES));
+    let (runtime, archive) = (runtime::version(socket)?, format!("{}/kube-dns.tar", paths::RELEASES));
     dns_pods::image::write(&Path::new(paths::CURRENT).join("kube-dns"), archive.as_ref())?;
     let loaded = runtime::load_image(socket, archive.as_ref());
     loaded.with_context(|| format!("this node's DNS pod cannot start until you load {archive} into {runtime}"))?;
     files::remove(archive)?;
-    images::pin(dns_pods::image::NAME, paths::RELEASES.as_ref())
+    archives::pin(dns_pods::image::NAME, paths::RELEASES.as_ref())
 }
 
 /// Pulls an add-on's image unless the runtime has it. Returns false if that fails.

@@ -1,7 +1,7 @@
 //! The store's members, one on each control-plane node. A new member is a learner until it has caught up, so a failed
 //! join does not affect the quorum.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -14,6 +14,33 @@ use crate::daemons::peer_url;
 use crate::paths::{self, PKI};
 use crate::shared::Shared;
 
+pub const CLIENT_PORT: u16 = 2379;
+pub const PEER_PORT: u16 = 2380;
+
+/// Returns the path of one of the store's certificates or keys.
+pub fn tls_file(name: &str) -> String {
+    format!("{PKI}/etcd/{name}")
+}
+
+pub fn connect(ip: IpAddr) -> anyhow::Result<Client> {
+    connect_at((ip, CLIENT_PORT).into())
+}
+
+pub fn connect_at(at: SocketAddr) -> anyhow::Result<Client> {
+    let [ca, cert, key] = ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"].map(tls_file);
+    store_client::connect(&format!("https://{at}"), TlsFiles::new(&ca, &cert, &key))
+}
+
+/// Lists the members that the connected one knows. This needs no quorum.
+pub fn list(client: &mut Client) -> anyhow::Result<Vec<Member>> {
+    Ok(within(client.member_list())?.members().to_vec())
+}
+
+pub fn address(member: &Member) -> Option<IpAddr> {
+    Some(member.peer_urls().first()?.strip_prefix("https://")?.parse::<SocketAddr>().ok()?.ip())
+}
+
+/// A connection to the store that a control-plane node uses.
 pub struct Members(Client);
 
 pub fn is_at(member: &Member, host: &Host) -> bool {
@@ -21,22 +48,11 @@ pub fn is_at(member: &Member, host: &Host) -> bool {
 }
 
 impl Members {
-    pub fn at(address: IpAddr) -> anyhow::Result<Self> {
-        Self::client_at(address).map(Self)
-    }
-
-    fn client_at(address: IpAddr) -> anyhow::Result<Client> {
-        let [ca_file, cert_file, key_file] =
-            ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"].map(|name| format!("{PKI}/etcd/{name}"));
-        let url = format!("https://{}", std::net::SocketAddr::new(address, 2379));
-        store_client::connect(&url, TlsFiles::new(&ca_file, &cert_file, &key_file))
-    }
-
     /// Connects to the store that this control-plane node's API server uses.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
         match &host.cluster.etcd.external {
             Some(external) => Self::of_external(external),
-            None => Self::at(host.address().ip()),
+            None => connect(host.address().ip()).map(Self),
         }
     }
 
@@ -44,17 +60,9 @@ impl Members {
         store_client::first_with_quorum(&external.endpoints, |url| store_client::connect(url, external.tls())).map(Self)
     }
 
-    pub fn among(addresses: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<Self> {
-        store_client::first_with_quorum(addresses, |address| Self::client_at(*address)).map(Self)
-    }
-
     /// Makes a read that needs a quorum.
     pub fn check(&mut self) -> anyhow::Result<()> {
         store_client::check_quorum(&mut self.0)
-    }
-
-    pub fn has(&mut self, key: &str) -> anyhow::Result<bool> {
-        Ok(within(self.0.get(key, None))?.count() > 0)
     }
 
     pub fn value(&mut self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
@@ -70,7 +78,7 @@ impl Members {
     }
 
     pub fn list(&mut self) -> anyhow::Result<Vec<Member>> {
-        Ok(within(self.0.member_list())?.members().to_vec())
+        list(&mut self.0)
     }
 
     /// Adds this host as a member, and returns the value of `--initial-cluster`. A member at this address that has lost
@@ -137,7 +145,8 @@ impl Members {
 
 /// Connects to the store at any control-plane node except the named one.
 pub fn others(name: &str) -> anyhow::Result<Members> {
-    Members::among(Shared::known()?.servers.into_iter().filter(|(other, _)| other != name).map(|(_, at)| at.ip()))
+    let servers = Shared::known()?.servers.into_iter().filter(|(other, _)| other != name);
+    store_client::first_with_quorum(servers.map(|(_, at)| at.ip()), |ip| connect(*ip)).map(Members)
 }
 
 /// Whether the other members have a quorum, and this host is not one of them.

@@ -8,11 +8,11 @@ use anyhow::{Context, ensure};
 use host_setup::rest::Api;
 use host_setup::system::{in_parallel, until};
 use serde_json::Value;
-use store_recovery::quorum;
 
 use crate::config::Host;
 use crate::members::others;
 use crate::shared::{self, Shared};
+use crate::store_recovery::quorum;
 use crate::{addons, fence, node_addresses, revocation};
 
 /// The time limit for a change of the store's membership.

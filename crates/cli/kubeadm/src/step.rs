@@ -6,22 +6,25 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use client::kubeconfig::Kubeconfig;
 use host_setup::certs::{self, Renew};
-use host_setup::firewall::{self, remove_kubelet_chains};
 use host_setup::rest::{Api, NodeProbe, Refused};
 use host_setup::system::{self, systemctl, until};
-use host_setup::{cni, dns_pods, files, monitoring, registries, security};
+use host_setup::{dns_pods, files, monitoring, security};
 use jiff::Timestamp;
 
 use crate::certs_daemon::renew;
 use crate::config::{self, Host, Timeouts};
 use crate::deferred::Write;
 use crate::doctor::{self, When};
+use crate::firewall::{self, remove_kubelet_chains};
 use crate::members::{self, Members};
 use crate::paths;
 use crate::release::{self, Release};
 use crate::shared::{self, Shared};
 use crate::token::{self, Grant};
-use crate::{addons, address_change, backup, cleanup, daemons, fence, images, removal, sealed, virtual_ip};
+use crate::{
+    addons, address_change, backup, cleanup, cni_setup, daemons, fence, images, registries, removal, runtime, sealed,
+    virtual_ip,
+};
 
 /// The time limit for a daemon's restart, and for a change of the store's membership.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -183,7 +186,7 @@ impl std::fmt::Display for Step {
             Self::OpenFirewall(_) => write!(f, "allow nodes and pods in ufw and firewalld"),
             Self::UpdateFirewall => write!(f, "update any rules that --open-firewall added"),
             Self::CloseFirewall => write!(f, "remove any rules that --open-firewall added"),
-            Self::EnableForwarding => write!(f, "enable IPv4 forwarding, now and in {}", cni::setup::SYSCTL_FILE),
+            Self::EnableForwarding => write!(f, "enable IPv4 forwarding, now and in {}", cni_setup::SYSCTL_FILE),
             Self::UseCniDir(dir) => {
                 write!(f, "copy the standard CNI plugins into {dir}, and make containerd search it")
             }
@@ -302,23 +305,19 @@ impl Step {
             Self::VerifiedBackup(to) => backup::save_verified(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
             Self::RemoveNode(name) => removal::remove(host, name),
-            Self::RemovePods => system::remove_pods(&host.local.node_registration.cri_socket),
+            Self::RemovePods => runtime::remove_pods(&host.local.node_registration.cri_socket),
             Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")).and(remove_kubelet_chains()),
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
-            Self::OpenFirewall(networks) => firewall::open(&crate::firewall::needs(host), networks),
-            Self::UpdateFirewall => firewall::update(&crate::firewall::needs(host)),
+            Self::OpenFirewall(networks) => firewall::open(&firewall::needs(host), networks),
+            Self::UpdateFirewall => firewall::update(&firewall::needs(host)),
             Self::CloseFirewall => firewall::close(),
-            Self::EnableForwarding => cni::setup::enable_forwarding(),
-            Self::UseCniDir(dir) => cni::setup::use_dir(&host.local.node_registration.cri_socket, dir),
-            Self::UndoCniSetup => cni::setup::undo(),
+            Self::EnableForwarding => cni_setup::enable_forwarding(),
+            Self::UseCniDir(dir) => cni_setup::use_dir(&host.local.node_registration.cri_socket, dir),
+            Self::UndoCniSetup => cni_setup::undo(),
             Self::UploadRegistries(settings) => asked(&|api| registries::cluster::upload(api, settings)),
-            Self::ApplyRegistries => registries::cluster::apply_before_start(
-                || host.api(),
-                &host.local.node_registration.cri_socket,
-                patience,
-            ),
+            Self::ApplyRegistries => registries::cluster::apply_before_start(host, patience),
             Self::RemoveRegistries => registries::node::remove(&host.local.node_registration.cri_socket),
             Self::LoadDnsImage => images::load_dns(&host.local.node_registration.cri_socket),
             Self::LoadMonitoringImage => {
@@ -391,11 +390,11 @@ fn make_encryption_key() -> anyhow::Result<()> {
 
 /// Checks that external etcd is reachable, and holds no cluster whose data new encryption keys could not decrypt.
 fn reach_store(host: &Host) -> anyhow::Result<()> {
-    let prefix = host.api_flag("etcd-prefix").unwrap_or("registry").trim_matches('/');
-    let is_used = Members::of(host)?.has(&format!("/{prefix}/namespaces/kube-system"))?;
+    let prefix = crate::lease_store::prefix(host);
+    let is_used = Members::of(host)?.value(&format!("{prefix}/namespaces/kube-system"))?.is_some();
     ensure!(
         !is_used || std::path::Path::new(paths::ENCRYPTION).exists(),
-        "external etcd already contains a cluster under /{prefix}: recover it with `kubeadm restore`, or delete that \
+        "external etcd already contains a cluster under {prefix}: recover it with `kubeadm restore`, or delete that \
          prefix from etcd"
     );
     Ok(())

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use host_setup::{files, rollback};
+use host_setup::files;
 
 use crate::config::{Host, Timeouts};
 use crate::paths::{LEFT, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::state::{Action, Side, State, Transition};
 use crate::step::Step;
-use crate::{host_volumes, release, shared};
+use crate::{release, rollback, shared};
 
 /// Moves the host to `new`, the installed target of `transition`. If a daemon does not become ready, it moves back.
 pub fn apply(transition: &Transition, new: &Host, timeouts: &Timeouts, dry_run: bool) -> anyhow::Result<()> {
@@ -40,8 +40,7 @@ pub fn roll_back(now: &Host, state: &State, dry_run: bool, has_preflight: bool) 
     version_move::check_rollback(now, &dir, has_preflight)?;
     crate::lease_store::check_rollback(&target)?;
     if has_preflight {
-        let stored = |api: &_| shared::after_take_back(api, Some(from));
-        rollback::check(&dir, now.name(), || now.api(), stored, || host_volumes::of(now, None))?;
+        rollback::check(&dir, now, Some(from))?;
     }
     // The release that is left may be unreadable, which must not prevent the rollback.
     let (old, timeouts) = (release::host(from).ok(), &Timeouts::default());

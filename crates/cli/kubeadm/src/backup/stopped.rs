@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
-use store_recovery::rebuild::Rebuild;
 
 use crate::config::Host;
 use crate::members;
 use crate::paths::{self, CURRENT, SNAPSHOTS, STORE};
 use crate::removal::Heir;
 use crate::shared::Shared;
+use crate::store_recovery::rebuild::Rebuild;
 
 /// Returns the directories of the store that have data: the member's, and that of an interrupted `recover quorum`.
 pub fn data() -> Vec<PathBuf> {

@@ -92,8 +92,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     address::watch(certs_daemon.host.clone(), |host, message| {
         CertsDaemon::event(host, "Warning", "NodeAddressLost", message)
     });
-    let host = certs_daemon.host.clone();
-    host_setup::registries::cluster::follow(move || host.api());
+    crate::registries::cluster::follow(certs_daemon.host.clone());
     watch_files(wake)?;
     keep(certs_daemon, &woken)
 }

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use clap::Args;
-use host_setup::firewall;
 use host_setup::system::{systemctl, until};
 
 use crate::address_change::{Record, Request};
@@ -12,7 +11,7 @@ use crate::daemons::{self, KEEPER};
 use crate::plan::Plan;
 use crate::shared::Shared;
 use crate::step::Step;
-use crate::{address_change, paths, release, virtual_ip};
+use crate::{address_change, firewall, paths, release, virtual_ip};
 
 #[derive(Debug, Args)]
 pub struct ChangeAddress {
@@ -66,7 +65,7 @@ fn follow(host: &Host) -> anyhow::Result<()> {
     let Some(record) = record.filter(|_| !moves.is_empty()) else { return Ok(()) };
     println!("changing the node address from {moves}");
     // This comes first, because nothing is repeated once the new address is written.
-    firewall::update(&crate::firewall::needs(&new)).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
+    firewall::update(&firewall::needs(&new)).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
     address_change::write(&new, &moves, record.pinned)?;
     let units = Vec::from_iter(daemons::names(&new).into_iter().filter(|unit| *unit != KEEPER));
     systemctl("try-restart --no-block", &units).map(drop)

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use host_setup::{files, system, yaml};
+use host_setup::{files, yaml};
 use serde_json::json;
 
 use super::Source;
 use crate::config::{self, Host, Joining, Purpose, Resetting};
+use crate::runtime;
 use crate::token::Grant;
 use crate::{daemons, images, paths};
 
@@ -124,9 +125,9 @@ impl Images {
         if self.verb == "import" {
             return images::import(&socket, paths::IMAGES.as_ref()).and(images::ensure_sandbox(&socket));
         }
-        let image = self.source.check().and_then(|_| host_setup::runtime::sandbox_image(&socket))?;
+        let image = self.source.check().and_then(|_| runtime::sandbox_image(&socket))?;
         if self.verb == "pull" {
-            system::pull(&socket, &image)?;
+            runtime::pull(&socket, &image)?;
             print!("[config/images] Pulled ");
         }
         println!("{image}");

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Args;
 use host_setup::files;
-use host_setup::registries::settings::Settings;
-use host_setup::subnets::Subnets;
 use jiff::{SignedDuration, Timestamp};
 use version_move::{Versions, choice};
 
@@ -14,8 +12,10 @@ use super::certs::{self, DirArgs};
 use super::{Local, Source, Steps, carry_out, duration, phase, set};
 use crate::config::{self, Host, Purpose, Run};
 use crate::plan::Plan;
+use crate::registries::settings::Settings;
 use crate::release::Release;
 use crate::step::Step;
+use crate::subnets::Subnets;
 use crate::token::{Grant, Token};
 use crate::{backup, daemons, paths, sealed};
 
@@ -142,7 +142,7 @@ fn default_for_other_cni(cluster: &mut config::Cluster, installed: Option<config
     let (pods, dir) = match installed {
         Some(installed) => (installed.dns.pods, installed.cni_bin_dir),
         None if cluster.podnet.is_off() => {
-            ((!cluster.dns.is_off()).then_some(true), Some(host_setup::cni::setup::USUAL_DIR.to_owned()))
+            ((!cluster.dns.is_off()).then_some(true), Some(crate::cni_setup::USUAL_DIR.to_owned()))
         }
         None => return,
     };

@@ -19,14 +19,14 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use gosyntax::duration::compat::signed as duration;
-pub use host_setup::volumes::Volumes;
-use host_setup::{firewall, system};
+use host_setup::system;
+use host_volumes::Volumes;
 
 use crate::config::{Host, Run};
 use crate::doctor::{self, When};
 use crate::plan::Plan;
 use crate::step::Step;
-use crate::{explain, host_volumes};
+use crate::{explain, firewall, volumes};
 
 #[derive(Debug, Parser)]
 #[command(name = "kubeadm", about = "Create, join, upgrade and reset Kubernetes clusters", version = daemon::build_info::version())]
@@ -75,7 +75,7 @@ enum Command {
     Fleet(fleet::Fleet),
     /// Set registry mirrors, CAs and credentials for all nodes
     #[command(subcommand)]
-    Registries(host_setup::registries::command::Registries),
+    Registries(crate::registries::command::Registries),
     /// Back up the cluster's store, CAs, keys and configuration to a tar archive
     Backup {
         /// Path of the backup archive to write; it contains the cluster's private keys
@@ -359,7 +359,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::RemoveNode { name, abandon_volumes, dry_run } => {
             let host = Host::control_plane()?;
             ensure!(name != host.name(), "cannot remove the local node with remove-node: run `kubeadm reset` instead");
-            host_setup::volumes::check_stranded(host.api(), &name, "kubeadm", abandon_volumes)?;
+            host_volumes::check_stranded(host.api(), &name, "kubeadm", abandon_volumes)?;
             Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, dry_run)
         }
         Command::ChangeAddress(args) => args.run(),
@@ -368,7 +368,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Kubeconfig(args) => args.run(),
         Command::Upgrade(args) => args.run(),
         Command::Fleet(args) => args.run(std::sync::Arc::new(Host::current()?)),
-        Command::Registries(args) => args.run(&crate::registries::ThisNode),
+        Command::Registries(args) => args.run(),
         Command::Backup { file, dry_run } => {
             Plan::default().then("backup", [Step::VerifiedBackup(file)]).run(&Host::control_plane()?, dry_run)
         }
@@ -379,10 +379,10 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Migrate(args) => args.run(),
         Command::Config(args) => args.run(),
         Command::Volumes { command, kubeconfig, output } => command
-            .run(&host_volumes::of(&Host::current()?, kubeconfig.as_deref())?)
+            .run(&volumes::of(&Host::current()?, kubeconfig.as_deref())?)
             .map(|(json, text)| output.print(&[json], || text)),
         Command::VirtualIp => crate::virtual_ip::run(&Host::control_plane()?),
-        Command::OpenFirewall { networks } => firewall::open(&crate::firewall::needs(&Host::current()?), &networks),
+        Command::OpenFirewall { networks } => firewall::open(&firewall::needs(&Host::current()?), &networks),
         Command::Doctor(args) => doctor::run(Host::current()?, args),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
         Command::Explain(Explain::Decision(args)) => explain::decision(&args),

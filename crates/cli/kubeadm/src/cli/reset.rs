@@ -11,7 +11,7 @@ use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
 use crate::shared::Shared;
-use crate::{backup, cleanup, fence, host_volumes, paths, removal};
+use crate::{backup, cleanup, fence, paths, removal, volumes};
 
 const OTHERS_ARE_OFF: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
     Reset it only for a restore; `kubeadm recover quorum` continues a cluster whose other control-plane nodes are lost.";
@@ -76,7 +76,7 @@ impl Reset {
         let leaves = if host.is_control_plane { !has_nothing_to_leave } else { !host.name().is_empty() };
         if leaves
             && !skips("preflight")
-            && let Ok(volumes) = host_volumes::of(&host, None)
+            && let Ok(volumes) = volumes::of(&host, None)
         {
             volumes.check_reset(host.name(), self.abandon_volumes)?;
         }

@@ -6,7 +6,6 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daemon::flags::BooleanArg as _;
 use features::Version;
-use host_setup::rollback;
 use serde_json::Value;
 use version_move::{Move, Versions, choice};
 
@@ -17,7 +16,7 @@ use crate::plan::Plan;
 use crate::release::state::State;
 use crate::release::{self, Release};
 use crate::step::Step;
-use crate::{backup, daemons, host_volumes, shared, upgrade};
+use crate::{backup, daemons, rollback, shared, upgrade};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
@@ -240,8 +239,7 @@ impl Upgrade {
             Self::Rollback { dry_run, skip_phases } => upgrade::roll_back(&now, &state, dry_run, skip_phases.is_none()),
             Self::CheckDowngrade { package } => {
                 version_move::check_rollback(&now, &package, true)?;
-                let stored = |api: &_| shared::after_take_back(api, None);
-                rollback::check(&package, now.name(), || now.api(), stored, || host_volumes::of(&now, None))
+                rollback::check(&package, &now, None)
             }
         }
     }

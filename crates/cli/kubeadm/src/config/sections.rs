@@ -6,7 +6,6 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use host_setup::subnets::Subnets;
 use jiff::SignedDuration;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use serde_json::{Value, json};
 use version_move::Versions;
 
 use super::API_VERSION;
+use crate::subnets::Subnets;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

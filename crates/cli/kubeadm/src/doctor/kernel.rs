@@ -1,9 +1,10 @@
 //! Checks the kernel features that the host's configuration needs.
 
+use host_setup::files;
 use host_setup::kernel::{self, Feature};
-use host_setup::{files, runtime};
 
 use crate::config::{Host, PodnetMode};
+use crate::runtime;
 
 pub fn features(host: &Host) -> anyhow::Result<String> {
     let (has_podnet, has_proxy) = (!host.cluster.podnet.is_off(), !host.cluster.proxy.is_off());

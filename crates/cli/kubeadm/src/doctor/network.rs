@@ -4,11 +4,12 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use host_setup::built_ins::Dns;
-use host_setup::{files, runtime, system};
+use host_setup::{files, system};
 
 use super::finding::Finding;
 use super::{none_of, sysctl};
 use crate::config::Host;
+use crate::runtime;
 
 pub fn sysctls(host: &Host) -> anyhow::Result<String> {
     // Other CNI plugins may use no bridge.
@@ -31,10 +32,10 @@ fn filters(host: &Host) -> (&'static str, &'static str) {
 /// ufw and firewalld without our rules get only a warning, because the administrator may have written others.
 pub fn firewall(host: &Host) -> anyhow::Result<String> {
     let (tool, family) = filters(host);
-    let closed = host_setup::firewall::closed_chains(tool, family);
+    let closed = crate::firewall::closed_chains(tool, family);
     let faults = closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic"));
     let summary = none_of(faults, "no chain drops all forwarded traffic")?;
-    let Some(name) = host_setup::firewall::closed().pop() else { return Ok(summary) };
+    let Some(name) = crate::firewall::closed().pop() else { return Ok(summary) };
     let warning = Finding::warn(format!("{name} is active, and its default rules block pods and other nodes"));
     Err(warning.with_fix("unless you have written rules for the cluster, run `kubeadm open-firewall`").into())
 }

@@ -10,12 +10,12 @@ use host_setup::store_client;
 use host_setup::system::in_parallel;
 use jiff::Timestamp;
 use serde_json::Value;
-use store_recovery::health::{self, FOREIGN};
 
 use super::finding::Finding;
 use super::{REQUEST_TIMEOUT, is_served, none_of, one_line};
 use crate::config::Host;
 use crate::shared::{self, Shared};
+use crate::store_recovery::health::{self, FOREIGN};
 
 pub const NO_STORE: &str = "skipped: no store member on this node";
 const BEHIND: &str = "the cluster was restored and this node has not resynced: run `systemctl restart kube-certs` here";
@@ -71,7 +71,7 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
 pub fn store_quota(host: &Host) -> anyhow::Result<String> {
     let Some(external) = host.cluster.etcd.external.as_ref().filter(|_| host.is_control_plane) else {
         return if host.has_store() {
-            store_recovery::quota::check(host.address().ip())
+            crate::store_recovery::quota::check(host.address().ip())
         } else {
             Ok(NO_STORE.to_owned())
         };

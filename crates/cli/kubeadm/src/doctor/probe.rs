@@ -23,6 +23,7 @@ use self::report::Report;
 use super::dns;
 use super::finding::Finding;
 use super::runner::Check;
+use crate::runtime;
 
 /// The parts of the time limit that follow the start of the pods.
 const TRAFFIC: Duration = Duration::from_millis(3500);
@@ -146,7 +147,7 @@ impl Run {
 
     fn report(self) -> anyhow::Result<Report> {
         let started_by = self.end - CLEANUP - TRAFFIC;
-        let image = host_setup::runtime::sandbox_image(&self.settings.cri_socket)?;
+        let image = runtime::sandbox_image(&self.settings.cri_socket)?;
         let nodes = self.until(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
         let chosen = pod::choose(&nodes, &self.settings.node);
         ensure!(!chosen.is_empty(), "no node is Ready");

@@ -1,6 +1,7 @@
 //! Translates the registry settings in kind's `containerdConfigPatches`.
 
 use anyhow::anyhow;
+use host_setup::registry_syntax;
 use host_setup::rest::each;
 use serde_json::Value;
 use url::Host;
@@ -43,9 +44,9 @@ fn mirrors(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
     let mut urls = Vec::new();
     for (index, url) in each(&take(entry, "/endpoint")).map(text).enumerate() {
         let path = format!("{path} endpoint[{index}] of {host}");
-        let is_container = registries::parse_url(&url)
+        let is_container = registry_syntax::parse_url(&url)
             .is_some_and(|url| matches!(url.host(), Some(Host::Domain(name)) if !name.contains('.')));
-        if registries::loopback(&url).is_some() {
+        if registry_syntax::loopback(&url).is_some() {
             out.ignore(&path, "a mirror cannot be on the node's own loopback interface");
         } else if is_container {
             out.ignore(

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use store_recovery::leases::Replacement;
 
 use crate::config::Host;
 use crate::plan::Plan;
 use crate::step::Step;
+use crate::store_recovery::leases::Replacement;
 use crate::{backup, lease_store};
 
 #[derive(Debug, Args)]

@@ -5,8 +5,6 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use host_setup::system::systemctl;
-use store_recovery::quorum;
-use store_recovery::rebuild::{self, Rebuild};
 
 use crate::cli::output::confirm;
 use crate::config::Host;
@@ -16,6 +14,8 @@ use crate::paths::{CURRENT, SNAPSHOTS, STORE, SUPERSEDED};
 use crate::plan::Plan;
 use crate::shared::Shared;
 use crate::step::Step;
+use crate::store_recovery::quorum;
+use crate::store_recovery::rebuild::{self, Rebuild};
 use crate::{backup, fence};
 
 /// The units that make the API reachable, and the others that must not run until it has a new epoch.

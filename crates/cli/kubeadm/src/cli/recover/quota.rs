@@ -2,12 +2,12 @@
 
 use anyhow::Context as _;
 use clap::Args;
-use store_recovery::quota::Store;
 
 use crate::backup;
 use crate::config::Host;
 use crate::plan::Plan;
 use crate::step::Step;
+use crate::store_recovery::quota::Store;
 
 #[derive(Debug, Args)]
 pub struct Quota {

@@ -1,0 +1,13 @@
+//! The `volumes` commands that `kubeadm` and `coxswain` both offer, for the volumes of the built-in StorageClasses.
+//!
+//! `inventory` compares a host's directories with the cluster's PVs, and `moving` moves PVCs to another node or class.
+//! `stranded` is the check before a node is removed. The decisions that daemons share are in `local-volumes`.
+
+mod command;
+mod inventory;
+mod moving;
+mod stranded;
+
+pub use self::command::Volumes;
+pub use self::inventory::{ORPHANED, Volume, VolumeHost};
+pub use self::stranded::check_stranded;

@@ -1,0 +1,208 @@
+//! Calls kubelets through the API server's node proxy, which authenticates, authorizes and encrypts both connections.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use client::kube::client::Body;
+use daemon::CancellationToken;
+use host_setup::rest::Api;
+use host_setup::system::RUNTIME;
+use http::{Request, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use local_volumes::moves::{DATA_FRAME, MAX_FRAME_BYTES, MAX_LIST_BYTES, PROTOCOL, Progress, ROUTE};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+
+/// A kubelet that sends nothing for this long counts as lost.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a kubelet's health is checked during a long operation.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// The messages of transient errors, and how long they are retried.
+const TRANSIENT: [&str; 3] = ["a pod still uses", "timed out accessing", "no relationship found"];
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+pub struct Kubelets {
+    client: client::kube::Client,
+    /// Cancelled by a signal, after which the command lets pods start again before it exits.
+    interrupted: CancellationToken,
+}
+
+/// One side of a copy.
+pub struct End<'a> {
+    pub node: &'a str,
+    pub volume: &'a str,
+    pub operation: String,
+}
+
+impl Kubelets {
+    pub fn new(api: &Api) -> anyhow::Result<Self> {
+        let (client, interrupted) = (api.upgradable()?, CancellationToken::new());
+        let _within = RUNTIME.enter();
+        // Under nohup, a hangup is ignored and must stay so.
+        let hangup = std::io::IsTerminal::is_terminal(&std::io::stderr()).then(SignalKind::hangup);
+        for kind in [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup) {
+            let (mut signals, token) = (signal(kind)?, interrupted.clone());
+            RUNTIME.spawn(async move { signals.recv().await.map(|()| token.cancel()) });
+        }
+        Ok(Self { client, interrupted })
+    }
+
+    pub fn is_interrupted(&self) -> bool {
+        self.interrupted.is_cancelled()
+    }
+
+    pub fn check_interrupt(&self) -> anyhow::Result<()> {
+        ensure!(!self.is_interrupted(), "interrupted");
+        Ok(())
+    }
+
+    fn block_on<T>(&self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        self.check_interrupt()?;
+        RUNTIME.block_on(self.interrupted.run_until_cancelled(Box::pin(work))).context("interrupted")?
+    }
+
+    /// Runs an operation, and returns its response unless that has no content.
+    pub fn post(&self, node: &str, volume: &str, operation: &str) -> anyhow::Result<Option<Vec<u8>>> {
+        self.block_on(async {
+            let response = self.send(&End { node, volume, operation: operation.to_owned() }, false).await?;
+            let has_content = response.status() != StatusCode::NO_CONTENT;
+            Ok(has_content.then_some(timeout(IDLE_TIMEOUT, read(response)).await??))
+        })
+    }
+
+    /// Like [`Self::post`], for a response in JSON.
+    pub fn call<T: DeserializeOwned>(&self, node: &str, volume: &str, operation: &str) -> anyhow::Result<T> {
+        Ok(serde_json::from_slice(&self.post(node, volume, operation)?.unwrap_or_default())?)
+    }
+
+    async fn send(&self, end: &End<'_>, upgrades: bool) -> anyhow::Result<Response<Body>> {
+        let (End { node, volume, operation }, began) = (end, Instant::now());
+        loop {
+            let mut request = Request::post(format!("/api/v1/nodes/{node}/proxy/{ROUTE}/{volume}/{operation}"));
+            if upgrades {
+                request = request.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, PROTOCOL);
+            }
+            let response = tokio::select! {
+                response = self.client.send(request.body(Body::empty())?) => response?,
+                () = self.lost(node) => bail!("node {node} does not respond"),
+            };
+            let status = response.status();
+            if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
+                return Ok(response);
+            }
+            let text = String::from_utf8_lossy(&timeout(IDLE_TIMEOUT, read(response)).await??).trim().to_owned();
+            let message =
+                serde_json::from_str::<Value>(&text).ok().and_then(|it| Some(it["message"].as_str()?.to_owned()));
+            let message = message.unwrap_or(text).replace(char::is_control, " ");
+            let is_transient = TRANSIENT.iter().any(|part| message.contains(part));
+            ensure!(is_transient && began.elapsed() < RETRY_TIMEOUT, "node {node}: {message}");
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns when a node stops answering. An operation on a large volume can take any time.
+    async fn lost(&self, node: &str) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let Ok(request) = Request::get(format!("/api/v1/nodes/{node}/proxy/healthz")).body(Body::empty()) else {
+                return;
+            };
+            let Ok(Ok(response)) = timeout(IDLE_TIMEOUT, self.client.send(request)).await else { return };
+            if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                return;
+            }
+        }
+    }
+
+    async fn open(&self, end: &End<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
+        Ok(TokioIo::new(hyper::upgrade::on(self.send(end, true).await?).await?))
+    }
+
+    /// Connects the rsync processes of two kubelets, and returns the target's result. `list` is sent to the target first.
+    pub fn copy(
+        &self,
+        source: &End<'_>,
+        target: &End<'_>,
+        list: &[u8],
+        show: impl FnMut(&Progress),
+    ) -> anyhow::Result<Progress> {
+        self.block_on(async {
+            let (from_source, to_source) = io::split(self.open(source).await?);
+            let (from_target, mut to_target) = io::split(self.open(target).await?);
+            to_target.write_all(list).await?;
+            let lost = |end: &End<'_>| format!("lost the connection to node {}", end.node);
+            let sent = async { relay(from_source, to_target, |_| ()).await.with_context(|| lost(source)) };
+            let received = async { relay(from_target, to_source, show).await.with_context(|| lost(target)) };
+            let (sent, mut received) = tokio::try_join!(sent, received)?;
+            received.messages.extend(sent.messages);
+            Ok(received)
+        })
+    }
+}
+
+async fn read(response: Response<Body>) -> anyhow::Result<Vec<u8>> {
+    let body = Limited::new(response.into_body(), MAX_LIST_BYTES).collect().await;
+    Ok(body.map_err(|error| anyhow!(error))?.to_bytes().into())
+}
+
+/// Passes on the data frames of one kubelet until its last frame, which it returns.
+async fn relay(
+    from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    mut show: impl FnMut(&Progress),
+) -> anyhow::Result<Progress> {
+    let (mut from, mut buffer, mut is_open) = (io::BufReader::new(from), vec![0; MAX_FRAME_BYTES], true);
+    loop {
+        let frame = async {
+            let (kind, length) = (from.read_u8().await?, usize::try_from(from.read_u32().await?)?);
+            from.read_exact(buffer.get_mut(..length).context("a frame is too long")?).await?;
+            anyhow::Ok((kind, length))
+        };
+        let (kind, length) = timeout(IDLE_TIMEOUT, frame).await.context("it stopped responding")??;
+        if kind == DATA_FRAME {
+            // If the other side has failed, its own last frame says why.
+            is_open = is_open && to.write_all(&buffer[..length]).await.and(to.flush().await).is_ok();
+            continue;
+        }
+        let progress: Progress = serde_json::from_slice(&buffer[..length])?;
+        show(&progress);
+        if progress.exit_code.is_some() {
+            let _ = to.shutdown().await;
+            return Ok(progress);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use local_volumes::moves::PROGRESS_FRAME;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        [&[kind][..], &u32::try_from(payload.len()).expect("short").to_be_bytes(), payload].concat()
+    }
+
+    #[test]
+    fn only_a_complete_stream_has_a_result() {
+        let last = frame(PROGRESS_FRAME, br#"{"exitCode": 0}"#);
+        let stream = [frame(DATA_FRAME, b"ab"), frame(PROGRESS_FRAME, b"{}"), frame(DATA_FRAME, b"c"), last].concat();
+        let run = |bytes: &[u8]| {
+            let mut data = Vec::new();
+            RUNTIME.block_on(relay(bytes, &mut data, |_| ())).ok().map(|last| (last.exit_code, data))
+        };
+        assert_eq!(run(&stream), Some((Some(0), b"abc".to_vec())));
+        assert!((0..stream.len()).all(|length| run(&stream[..length]).is_none()));
+        let mut rng = rand::rngs::StdRng::seed_from_u64(94);
+        for _ in 0..200 {
+            assert_eq!(run(&Vec::from_iter((0..rng.random_range(0..64)).map(|_| rng.random::<u8>()))), None);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Opens a node's ports in ufw and firewalld, keeps those rules up to date, and removes them. It enables no firewall.
+
+use std::net::IpAddr;
+
+use anyhow::Context as _;
+use host_setup::files;
+use ipnet::IpNet;
+use nix::sys::socket::SockaddrStorage;
+
+use super::rules::{Needs, Rule};
+use super::{firewalld, ufw};
+
+/// Exists while kubeadm manages firewall rules. Lists the node networks that the administrator gave, one on each line.
+const NETWORKS: &str = "/var/lib/kubeadm/firewall-networks";
+
+/// Parses a network of nodes.
+pub fn parse_network(text: &str) -> Result<IpNet, String> {
+    match text.parse::<IpNet>() {
+        Ok(network) if network.prefix_len() == 0 => {
+            Err("this would open the cluster's internal ports to everyone".into())
+        }
+        Ok(network) => Ok(network.trunc()),
+        Err(_) => Err("expected a CIDR, such as 10.0.0.0/16".into()),
+    }
+}
+
+/// Lets the nodes in the `given` networks, or else in the node's own subnet, and the cluster's pods through.
+pub fn open(needs: &Needs, given: &[IpNet]) -> anyhow::Result<()> {
+    let text = String::from_iter(given.iter().map(|network| format!("{network}\n")));
+    files::ensure(NETWORKS.as_ref(), &text, files::PRIVATE)?;
+    update(needs)
+}
+
+/// Adapts the rules of [`open`] to a new configuration. Does nothing if that was never called.
+pub fn update(needs: &Needs) -> anyhow::Result<()> {
+    let Some(text) = files::read(NETWORKS.as_ref())? else { return Ok(()) };
+    let given = text.split_whitespace().map(parse_network).collect::<Result<Vec<_>, _>>();
+    let given = given.map_err(anyhow::Error::msg).with_context(|| format!("invalid network in {NETWORKS}"))?;
+    let nodes = needs.node_networks(&given, &own_networks()?);
+    let shown = Vec::from_iter(nodes.iter().map(IpNet::to_string)).join(", ");
+    match &*set(&needs.rules(&nodes))?.join(" and ") {
+        "" => println!("[firewall] neither ufw nor firewalld is installed"),
+        names => println!("[firewall] {names}: accepting pods, and nodes in {shown}"),
+    }
+    // Some clouds give each host a subnet of its own.
+    for network in nodes.iter().skip(given.len()).filter(|network| network.prefix_len() == network.max_prefix_len()) {
+        eprintln!(
+            "warning: {network} has no room for other nodes: name their networks with `kubeadm open-firewall CIDR`"
+        );
+    }
+    Ok(())
+}
+
+/// Removes the rules of [`open`].
+pub fn close() -> anyhow::Result<()> {
+    if files::salvage(NETWORKS.as_ref())?.is_some() {
+        set(&[])?;
+    }
+    files::remove(NETWORKS)
+}
+
+/// Returns the names of the firewalls that are active without our rules.
+pub fn closed() -> Vec<&'static str> {
+    let all = [("ufw", ufw::is_closed()), ("firewalld", firewalld::is_closed())];
+    all.into_iter().filter_map(|(name, is_closed)| is_closed.then_some(name)).collect()
+}
+
+/// Warns if a firewall is active without our rules. That is no error, because its administrator may have written others.
+pub fn warn_if_closed() {
+    for name in closed() {
+        eprintln!(
+            "warning: {name} is active, and its default rules block pods and other nodes: pass --open-firewall, or run \
+             `kubeadm open-firewall` on an existing node"
+        );
+    }
+}
+
+/// Returns the names of the installed firewalls.
+fn set(rules: &[Rule]) -> anyhow::Result<Vec<&'static str>> {
+    let mut names = Vec::new();
+    if ufw::is_installed() {
+        ufw::set(rules).context("failed to change ufw's rules")?;
+        names.push("ufw");
+    }
+    if firewalld::is_installed() {
+        firewalld::set(rules).context("failed to change firewalld's policies")?;
+        names.push("firewalld");
+    }
+    Ok(names)
+}
+
+/// The host's addresses, with their prefix lengths.
+fn own_networks() -> anyhow::Result<Vec<IpNet>> {
+    let ip = |address: SockaddrStorage| {
+        let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+    };
+    let all = nix::ifaddrs::getifaddrs().context("failed to list the host's addresses")?;
+    Ok(all.filter_map(|one| IpNet::with_netmask(ip(one.address?)?, ip(one.netmask?)?).ok()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_of_nodes_is_a_cidr_and_not_the_whole_internet() {
+        assert_eq!(parse_network("10.1.2.3/16").map(|network| network.to_string()), Ok("10.1.0.0/16".to_owned()));
+        assert!(["", "10.0.0.1", "any", "0.0.0.0/0", "::/0"].into_iter().all(|text| parse_network(text).is_err()));
+    }
+}

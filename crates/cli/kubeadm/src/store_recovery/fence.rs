@@ -1,0 +1,242 @@
+//! How a member that was off or partitioned finds out that a recovery or a restore has continued without it.
+//!
+//! Two such members still have a quorum of their own, and Raft cannot tell them, because the new store has another
+//! cluster ID. So that store has a key that names the epoch which it replaces, and each host asks its peers for these
+//! keys. They are outside the API server's prefix: no API request can set them, and no webhook can refuse them.
+//!
+//! The old members do not ask a host at a new address, so a restored store also writes a notice into theirs. That host
+//! may only hold a trial copy, so a notice alone fences only a member whose [`Downtimes`] include the restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+use etcd_client::{Client, DeleteOptions, GetOptions};
+use host_setup::store_client::within;
+use host_setup::system::{RUNTIME, in_parallel};
+use jiff::{SignedDuration, Timestamp};
+
+use super::quorum;
+use crate::members;
+
+/// An unreachable peer delays the start of a control-plane node by this much.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Followed by an epoch, or by the time of a restore, whose value lists the addresses of the old members.
+const EPOCHS: &str = "/coxswain.io/superseded-epochs/";
+/// Followed by the time of a restore. The value is the address of a member of the restored store.
+const NOTICES: &str = "/coxswain.io/restore-notices/";
+/// For how long after a restore its notice is sent.
+const NOTICE_PERIOD: SignedDuration = SignedDuration::from_hours(90 * 24);
+/// A shorter downtime is an election or a restart.
+const MIN_DOWNTIME: SignedDuration = SignedDuration::from_secs(5);
+const MAX_DOWNTIMES: usize = 64;
+
+/// The values of the keys below a prefix, by the time in their name.
+type Dated = BTreeMap<Timestamp, String>;
+
+pub(crate) fn key(epoch: &str) -> String {
+    format!("{EPOCHS}{epoch}")
+}
+
+fn briefly<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
+    let request = Box::pin(request);
+    RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, request).await }).ok()?.ok()
+}
+
+/// Needs no quorum.
+fn read(client: &mut Client, prefix: &str) -> Option<Dated> {
+    let found = briefly(client.get(prefix, Some(GetOptions::new().with_prefix().with_serializable())))?;
+    let parse = |one: &etcd_client::KeyValue| {
+        Some((one.key_str().ok()?.strip_prefix(prefix)?.parse().ok()?, one.value_str().ok()?.to_owned()))
+    };
+    Some(found.kvs().iter().filter_map(parse).collect())
+}
+
+fn members(client: &mut Client) -> Option<Vec<IpAddr>> {
+    Some(briefly(client.member_list())?.members().iter().filter_map(members::address).collect())
+}
+
+/// Makes the restored store at `own` fence the members of the backup's `epoch`, and of any later one up to `now`.
+pub fn record_restore(own: IpAddr, epoch: &str, old: &[IpAddr], now: Timestamp) -> anyhow::Result<()> {
+    let (mut client, old) = (members::connect(own)?, Vec::from_iter(old.iter().map(IpAddr::to_string)));
+    // Members of release edc004fe ask only for the key of their own epoch.
+    within(client.put(key(epoch), "see kubeadm restore", None))?;
+    within(client.put(key(&now.to_string()), old.join(" "), None)).map(drop)
+}
+
+/// Makes the store at `own` fence nobody, whatever keys its backup had.
+pub fn clear(own: IpAddr) -> anyhow::Result<()> {
+    within(members::connect(own)?.delete(EPOCHS, Some(DeleteOptions::new().with_prefix()))).map(drop)
+}
+
+/// Sends the notices of the store at `own` every `period`. Returns when each old member has one or has joined again.
+pub fn send_notices(own: IpAddr, period: Duration) {
+    let mut delivered = BTreeSet::new();
+    loop {
+        let client = members::connect(own).ok();
+        let state = client.and_then(|mut client| Some((read(&mut client, EPOCHS)?, members(&mut client)?)));
+        if let Some((epochs, members)) = state {
+            let due = &notices_due(&epochs, &members, Timestamp::now()) - &delivered;
+            if due.is_empty() {
+                return;
+            }
+            let send = |(time, ip): (Timestamp, IpAddr)| {
+                briefly(members::connect(ip).ok()?.put(format!("{NOTICES}{time}"), own.to_string(), None))?;
+                Some((time, ip))
+            };
+            delivered.extend(in_parallel(due, send).into_iter().flatten());
+        }
+        std::thread::sleep(period);
+    }
+}
+
+fn notices_due(epochs: &Dated, members: &[IpAddr], now: Timestamp) -> BTreeSet<(Timestamp, IpAddr)> {
+    let recent = epochs.iter().filter(|(time, _)| now.duration_since(**time) < NOTICE_PERIOD);
+    let old = recent.flat_map(|(time, old)| old.split(' ').filter_map(|ip| Some((*time, ip.parse().ok()?))));
+    old.filter(|(_, ip)| !members.contains(ip)).collect()
+}
+
+/// A host's connections to the members.
+#[derive(Default)]
+pub struct Peers(BTreeMap<IpAddr, Client>);
+
+impl Peers {
+    /// Returns a member of a store that has replaced that of `epoch`, and does not have the member at `own`.
+    pub fn successor(
+        &mut self,
+        own: IpAddr,
+        epoch: Timestamp,
+        peers: impl IntoIterator<Item = IpAddr>,
+    ) -> Option<IpAddr> {
+        let mut open = std::mem::take(&mut self.0);
+        let peers = peers.into_iter().filter(|ip| *ip != own);
+        let answers = in_parallel(peers.map(|ip| (ip, open.remove(&ip))), |(ip, client)| {
+            let mut client = client.or_else(|| members::connect(ip).ok())?;
+            let members = supersedes(&read(&mut client, EPOCHS)?, epoch).then(|| members(&mut client));
+            Some((ip, client, excludes(members.flatten().as_deref(), own).then_some(ip)))
+        });
+        let mut found = None;
+        for (ip, client, successor) in answers.into_iter().flatten() {
+            self.0.insert(ip, client);
+            found = found.or(successor);
+        }
+        found
+    }
+}
+
+/// A key also covers earlier epochs, since a backup may be older than the last restore or recovery.
+fn supersedes(epochs: &Dated, own: Timestamp) -> bool {
+    epochs.range(own..).next().is_some()
+}
+
+/// A host's connection to its own member.
+#[derive(Default)]
+pub struct OwnMember(Option<Client>);
+
+impl OwnMember {
+    /// Whether the member at `own` runs and has a quorum.
+    pub fn has_quorum(&mut self, own: IpAddr) -> bool {
+        let connect = || quorum::accepts((own, members::CLIENT_PORT).into()).then(|| members::connect(own).ok())?;
+        let client = self.0.take().or_else(connect);
+        self.0 = client.and_then(|mut client| briefly(client.get(NOTICES, None)).map(|_| client));
+        self.0.is_some()
+    }
+
+    /// Returns the time and the sender of each notice of a restore since `epoch`, if the member last had a quorum.
+    pub fn notices(&mut self, epoch: Timestamp) -> Vec<(Timestamp, IpAddr)> {
+        let all = self.0.as_mut().and_then(|client| read(client, NOTICES)).unwrap_or_default();
+        all.range(epoch..).filter_map(|(time, sender)| Some((*time, sender.parse().ok()?))).collect()
+    }
+}
+
+/// When a member was stopped or had no quorum. As text, each is a line with its start and end.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Downtimes(Vec<Range<Timestamp>>);
+
+impl Downtimes {
+    /// Skips damaged lines.
+    pub fn parse(text: &str) -> Self {
+        let parse =
+            |line: &str| line.split_once(' ').and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
+        Self(text.lines().filter_map(parse).collect())
+    }
+
+    /// Adds or extends a downtime that lasts until now. The shortest are forgotten first.
+    pub fn record(&mut self, new: Range<Timestamp>) {
+        let length = |it: &Range<Timestamp>| it.end.duration_since(it.start);
+        let is_extended = |old: &Range<Timestamp>| new.start <= old.start && old.end <= new.end;
+        self.0.retain(|old| !is_extended(old) && new.end.duration_since(old.end) < NOTICE_PERIOD);
+        self.0.extend((length(&new) >= MIN_DOWNTIME).then_some(new));
+        self.0.sort_by_key(|it| -length(it));
+        self.0.truncate(MAX_DOWNTIMES);
+    }
+
+    /// Whether the member was down at this time.
+    pub fn include(&self, time: Timestamp) -> bool {
+        self.0.iter().any(|it| it.contains(&time))
+    }
+}
+
+impl std::fmt::Display for Downtimes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.iter().try_for_each(|it| writeln!(f, "{} {}", it.start, it.end))
+    }
+}
+
+/// A member of the new store still has the old epoch while admission defers the update of `kubeadm-config`.
+fn excludes(successor: Option<&[IpAddr]>, own: IpAddr) -> bool {
+    successor.is_some_and(|members| !members.contains(&own))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_outside_the_new_store_is_fenced() {
+        let [own, other] = [1_u8, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        assert!(excludes(Some(&[other]), own));
+        assert!(!excludes(Some(&[other, own]), own));
+        assert!(!excludes(None, own));
+    }
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).expect("in range")
+    }
+
+    #[test]
+    fn a_restore_supersedes_every_earlier_epoch() {
+        let epochs = Dated::from([(at(10), "see kubeadm restore".to_owned()), (at(30), String::new())]);
+        assert_eq!([10, 20, 31].map(|epoch| supersedes(&epochs, at(epoch))), [true, true, false]);
+    }
+
+    #[test]
+    fn a_downtime_outlasts_restarts() {
+        let mut downtimes = Downtimes::parse("1970-01-01T00:00:20Z 1970-01-01T00:00:30Z\ndamaged\n");
+        downtimes.record(at(20)..at(40));
+        assert_eq!(downtimes.to_string(), "1970-01-01T00:00:20Z 1970-01-01T00:00:40Z\n");
+        for boot in 1..200 {
+            downtimes = Downtimes::parse(&downtimes.to_string());
+            downtimes.record(at(boot * 100)..at(boot * 100 + 10));
+        }
+        downtimes.record(at(50_000)..at(50_002));
+        assert_eq!([15, 35, 45, 50_001].map(|time| downtimes.include(at(time))), [false, true, false, false]);
+        assert_eq!(downtimes.0.len(), MAX_DOWNTIMES);
+        downtimes.record(at(41) + NOTICE_PERIOD..at(42) + NOTICE_PERIOD);
+        assert!(!downtimes.include(at(35)));
+    }
+
+    #[test]
+    fn notices_go_to_old_members_that_have_not_joined_again() {
+        let [joined, off] = [1_u8, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let epochs = Dated::from([(at(10), "see kubeadm restore".to_owned()), (at(30), format!("{joined} {off}"))]);
+        assert_eq!(notices_due(&epochs, &[joined], at(40)), [(at(30), off)].into());
+        assert_eq!(notices_due(&epochs, &[joined], at(30) + NOTICE_PERIOD), [].into());
+    }
+
+    #[test]
+    fn the_stored_key_is_stable() {
+        assert_eq!(key("2026-01-01T00:00:00Z"), "/coxswain.io/superseded-epochs/2026-01-01T00:00:00Z");
+    }
+}
