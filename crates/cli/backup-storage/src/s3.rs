@@ -94,12 +94,7 @@ impl Folder {
         Ok(response.with_context(|| format!("cannot download {name} from S3"))?.into_body().into_reader())
     }
 
-    /// Deletes a file.
-    pub fn delete(&self, name: &str) -> anyhow::Result<()> {
-        self.send_delete(name).map(drop)
-    }
-
-    fn send_delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
+    fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
         let url = self.bucket.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
         successful(self.agent.delete(url.as_str()).call()).with_context(|| format!("cannot delete {name} from S3"))
     }
@@ -109,7 +104,7 @@ impl Folder {
     /// Versions and locks protect backups from this host, so they are left to the bucket's owner.
     pub fn prune(&self, name: &str) -> anyhow::Result<String> {
         let bucket = self.bucket.name();
-        match self.send_delete(name) {
+        match self.delete(name) {
             Ok(response) if response.headers().get("x-amz-delete-marker").is_some_and(|value| value == "true") => {
                 Ok(format!(
                     "marked {name} as deleted in bucket {bucket}, which keeps versions until a lifecycle rule expires them"

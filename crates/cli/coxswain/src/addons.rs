@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use host_setup::built_ins::{self, Disabled};
 use host_setup::dns_pods::DnsPods;
+use host_setup::ingress;
 use host_setup::rest::{Api, Refused};
 use serde_json::{Value, json};
 
@@ -45,10 +46,9 @@ pub fn apply_built_ins(api: &Api, cluster: &Cluster) -> anyhow::Result<()> {
     objects.retain(|object| is_new || object["kind"] != "StorageClass");
     objects.push(kubeadm_config(cluster));
     if cluster.has_dns_pods() {
-        let mut pods = DnsPods::default();
-        pods.args = vec![format!("--cluster-domain={DOMAIN}"), format!("--allow-from={}", cluster.pod_cidr())];
-        pods.args.extend(cluster.settings.extra_args.get("kube-dns").into_iter().flatten().cloned());
-        pods.add_to(&mut objects);
+        let mut args = vec![format!("--cluster-domain={DOMAIN}"), format!("--allow-from={}", cluster.pod_cidr())];
+        args.extend(cluster.settings.extra_args.get("kube-dns").into_iter().flatten().cloned());
+        DnsPods { args, ..DnsPods::default() }.add_to(&mut objects);
     }
     let disabled = Disabled { dns: !cluster.has(BuiltIn::Dns), metrics: !cluster.has(BuiltIn::Metrics) };
     let traefik = std::iter::once_with(|| ingress(api, cluster));
@@ -80,11 +80,10 @@ pub fn apply_extra(cluster: &Cluster, extra: Option<&Path>) -> anyhow::Result<()
 /// Installs or removes Traefik. It does not wait for the pods, because an offline host loads their image afterwards.
 pub fn ingress(api: &Api, cluster: &Cluster) -> anyhow::Result<()> {
     if !cluster.has_ingress() {
-        return host_setup::ingress::remove(api);
+        return ingress::remove(api);
     }
-    let mut settings = host_setup::ingress::Settings::default();
-    settings.image = Switches::load(&cluster.dir).ingress_image;
-    for warning in host_setup::ingress::apply_with(api, &cluster.dir.join("images/gateway-api"), &settings)? {
+    let settings = ingress::Settings { image: Switches::load(&cluster.dir).ingress_image, ..Default::default() };
+    for warning in ingress::apply(api, &cluster.dir.join("images/gateway-api"), &settings)? {
         eprintln!("warning: {warning}");
     }
     Ok(())
@@ -106,7 +105,7 @@ fn kubeadm_config(cluster: &Cluster) -> Value {
 /// Starts threads that make the built-ins yield as soon as an add-on replaces them, and that keep the host's
 /// routes to pods. They end with the process.
 pub fn watch(cluster: &Cluster, log: fn(&str)) {
-    follow(cluster, &built_ins::all_watches(), log, |cluster| {
+    follow(cluster, &built_ins::watches(), log, |cluster| {
         cluster.api().and_then(|api| built_ins::reconcile(&api)).context("failed to check for replaced built-ins")
     });
     if cluster.has(BuiltIn::Podnet) {

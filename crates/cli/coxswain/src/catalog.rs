@@ -8,8 +8,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::cluster::Cluster;
 use crate::host;
-pub use crate::names::{DEFAULT_DIR, DEFAULT_NAME};
-use crate::names::{name_for, parse_name, resolve};
+use crate::names::{DEFAULT_DIR, DEFAULT_NAME, name_for, parse_name, resolve};
 use crate::reservation::Reservations;
 
 const ROOT_CATALOG: &str = "/var/lib/coxswain.d";

@@ -259,7 +259,7 @@ impl Cli {
             Command::Down { wipe, grace } => {
                 let dir = selector.directory()?;
                 let (config, warnings) = match Cluster::load(&dir)? {
-                    Some(cluster) => (kubeconfig::of(&cluster).ok(), down::run_with(&dir, wipe, grace)?),
+                    Some(cluster) => (kubeconfig::of(&cluster).ok(), down::run(&dir, wipe, grace)?),
                     None => {
                         eprintln!("{}", selector.not_found(&dir));
                         (None, None)

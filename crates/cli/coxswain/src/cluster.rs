@@ -26,7 +26,6 @@ use crate::{host, names};
 pub const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 pub const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 pub const DOMAIN: &str = "cluster.local";
-pub const APISERVER_PORT: u16 = crate::ports::APISERVER_PORT;
 /// The address inside each node at which `hack/up` serves the test images.
 pub const REGISTRY: &str = "127.0.0.1:5000";
 /// The number of clusters with nodes that one host can have.
@@ -190,13 +189,12 @@ impl Cluster {
 
     /// Whether a built-in is enabled. A cluster that an earlier release ran without kube-podnet has no load balancer.
     pub fn has(&self, built_in: BuiltIn) -> bool {
-        let can_announce = || self.has(BuiltIn::Podnet) || Switches::load(&self.dir).load_balancer;
-        !self.settings.disable.contains(&built_in) && (built_in != BuiltIn::LoadBalancer || can_announce())
-    }
-
-    /// Whether nodes run kube-proxy.
-    pub(crate) fn has_kube_proxy(&self) -> bool {
-        !Switches::load(&self.dir).no_proxy
+        match built_in {
+            BuiltIn::Proxy => !Switches::load(&self.dir).no_proxy,
+            _ if self.settings.disable.contains(&built_in) => false,
+            BuiltIn::LoadBalancer => self.has(BuiltIn::Podnet) || Switches::load(&self.dir).load_balancer,
+            _ => true,
+        }
     }
 
     /// Whether Traefik serves Ingresses and the Gateway API.

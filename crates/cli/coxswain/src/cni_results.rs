@@ -7,29 +7,11 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context;
-use serde::Deserialize;
+use host_setup::rest::each;
+use serde_json::Value;
 
 /// This path is compiled into containerd.
 pub const DIRECTORY: &str = "/var/lib/cni/results";
-
-#[derive(Deserialize)]
-struct Cached {
-    #[serde(default)]
-    result: Outcome,
-}
-
-#[derive(Default, Deserialize)]
-struct Outcome {
-    #[serde(default)]
-    interfaces: Vec<Interface>,
-}
-
-#[derive(Deserialize)]
-struct Interface {
-    /// The path of the network namespace; the host's ends of links have none.
-    #[serde(default)]
-    sandbox: String,
-}
 
 /// Removes the results of the pods whose namespaces were below `owner`.
 pub fn remove(results: &Path, owner: &Path) -> anyhow::Result<()> {
@@ -49,8 +31,10 @@ pub fn remove(results: &Path, owner: &Path) -> anyhow::Result<()> {
 }
 
 fn is_of(result: &str, owner: &Path) -> bool {
-    let Ok(cached) = serde_json::from_str::<Cached>(result) else { return false };
-    cached.result.interfaces.iter().any(|interface| Path::new(&interface.sandbox).starts_with(owner))
+    let cached: Value = serde_json::from_str(result).unwrap_or_default();
+    // `sandbox` is the path of the network namespace. The host's ends of links have none.
+    let mut namespaces = each(&cached["result"]["interfaces"]).filter_map(|interface| interface["sandbox"].as_str());
+    namespaces.any(|path| Path::new(path).starts_with(owner))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The settings of `coxswain up`: the configuration file, and its validation.
 
-mod disable;
 mod file;
 mod flags;
 mod kind;
@@ -17,7 +16,6 @@ use host_setup::registry_syntax;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-pub use disable::Disable;
 pub(crate) use file::File;
 pub use flags::UpArgs;
 pub use mount::Mount;
@@ -64,8 +62,17 @@ pub struct Config {
     pub registries: BTreeMap<String, Registry>,
     pub proxy: Proxy,
     pub extra_args: BTreeMap<String, Vec<String>>,
-    #[serde(skip_serializing_if = "BTreeSet::is_empty", deserialize_with = "disable::built_ins")]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub disable: BTreeSet<BuiltIn>,
+    // Reading a file takes these out, and `proxy` in `disable`: earlier releases would refuse them in `cluster.json`.
+    #[serde(skip_serializing)]
+    pub ingress: Option<bool>,
+    #[serde(skip_serializing)]
+    pub ingress_image: Option<String>,
+    #[serde(skip_serializing)]
+    pub kubeadm_security: Option<bool>,
+    #[serde(skip_serializing)]
+    pub kubernetes_version: Option<String>,
 }
 
 /// A built-in component that can be disabled in favour of an add-on.
@@ -76,14 +83,10 @@ pub enum BuiltIn {
     Metrics,
     Podnet,
     LoadBalancer,
+    Proxy,
 }
 
 impl Config {
-    /// Reads a configuration file. Relative paths in it are relative to the file's directory, except in a kind config.
-    pub fn read(path: &Path) -> anyhow::Result<Self> {
-        Ok(File::read(path)?.config)
-    }
-
     /// Checks everything that does not depend on the host or on an existing cluster.
     pub fn validate(&self) -> anyhow::Result<()> {
         ensure!(self.nodes.is_none_or(|n| (1..=MAX_NODES).contains(&n)), "the node count must be 1 to {MAX_NODES}");
@@ -134,7 +137,7 @@ mod tests {
     fn read(text: &str) -> Result<Config, String> {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, text).expect("written");
-        Config::read(file.path()).map_err(|error| format!("{error:#}"))
+        File::read(file.path()).map(|file| file.config).map_err(|error| format!("{error:#}"))
     }
 
     #[test]

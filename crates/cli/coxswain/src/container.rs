@@ -14,9 +14,10 @@ use anyhow::{Context as _, bail, ensure};
 use ipnet::Ipv4Net;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
-use crate::catalog::{DEFAULT_NAME, Selector};
+use crate::catalog::Selector;
 use crate::cluster::Cluster;
 use crate::config::{Config, UpArgs};
+use crate::names::DEFAULT_NAME;
 use crate::{down, host, interrupt, network, node_cgroup, up};
 
 /// The default node subnet. Docker and Podman create no network here, whereas Docker's pools include 172.30.0.0/16.
@@ -53,7 +54,7 @@ pub fn run(selector: &Selector, mut args: UpArgs, grace: down::Grace) -> anyhow:
         });
         anyhow::Ok((cluster, lock, served))
     })?;
-    served.and(down::run_with(&cluster.dir, false, grace).map(drop))
+    served.and(down::run(&cluster.dir, false, grace).map(drop))
 }
 
 /// Whether this process is a container's PID 1, or the child of a minimal init as with `docker run --init`.

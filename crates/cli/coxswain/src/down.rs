@@ -21,15 +21,11 @@ pub struct Grace {
     grace_period: Option<u32>,
 }
 
-/// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns false if there is no cluster.
-pub fn run(dir: &Path, wipe: bool) -> anyhow::Result<bool> {
-    run_with(dir, wipe, Grace::default()).map(|warnings| warnings.is_some())
-}
-
-/// Like [`run`]. Returns the warnings about hooks, containers and snapshots, or `None` if there is no cluster.
+/// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns the warnings about hooks, containers
+/// and snapshots, or `None` if there is no cluster.
 ///
 /// With `wipe`, it waits for pods only if `grace` is set.
-pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {
+pub fn run(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {
     let lock = Cluster::load(dir)?.map(|_| Cluster::lock(dir)).transpose()?;
     let Some((cluster, _lock)) = Cluster::load(dir)?.zip(lock) else {
         eprintln!("{}", catalog::not_found(dir));
@@ -146,7 +142,7 @@ pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     if cluster.is_legacy() {
         sweep::shims(cluster, &nodes);
         sweep::containers(&nodes)?;
-        sweep::mounts(&cluster.dir.join("nodes"))?;
+        host_setup::system::unmount_below(&cluster.dir.join("nodes"))?;
         cni_results::remove(Path::new(cni_results::DIRECTORY), &cluster.dir)?;
     }
     release_host(cluster)

@@ -7,7 +7,7 @@ use cri::v1::ListImagesRequest;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::{images, status};
+use crate::images;
 
 const SHORT_ID: usize = 12;
 
@@ -46,5 +46,5 @@ pub fn table(all: &[Listed]) -> String {
         let id = image.id.trim_start_matches("sha256:").chars().take(SHORT_ID).collect();
         [inspect::escape(&image.name), id, indicatif::HumanBytes(image.size_bytes).to_string(), image.nodes.join(",")]
     };
-    status::table(["IMAGE", "ID", "SIZE", "NODES"], all.iter().map(row))
+    host_setup::table::render(["IMAGE", "ID", "SIZE", "NODES"], all.iter().map(row))
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, FORMAT_VERSION};
-use crate::node_root;
+use crate::node_layout;
 
 /// The collections whose objects can refer to a path on a node.
 const COLLECTIONS: [&str; 10] = [
@@ -36,7 +36,7 @@ pub fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     for path in paths.into_iter().filter(|path| path.is_absolute() && !path.starts_with(&cluster.dir)) {
         let is_per_node =
             ["/var/lib/kubelet", "/opt/cni", "/etc/cni", "/etc/kubernetes"].iter().any(|dir| path.starts_with(dir));
-        if is_per_node || node_root::is_reserved(&path) {
+        if is_per_node || node_layout::is_reserved(&path) {
             eprintln!("Volumes at {} now see the node's own files.", path.display());
         } else if !path.exists() {
             eprintln!(

@@ -10,8 +10,8 @@ use anyhow::Context as _;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 
-/// The directory of named network namespaces.
-pub(crate) const NAMED: &str = "/run/netns";
+/// The directory in which iproute2 keeps named network namespaces.
+pub(crate) const NAMESPACES: &str = "/run/netns";
 
 /// Runs `work` on a new thread, so that the caller's namespaces stay as they are.
 fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
@@ -21,7 +21,7 @@ fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 /// Runs `work` in a named network namespace. Sockets and processes that it creates stay in that namespace.
 pub fn in_network<T: Send>(name: &str, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     let failed = || format!("failed to enter network namespace {name}");
-    let namespace = File::open(Path::new(NAMED).join(name)).with_context(failed)?;
+    let namespace = File::open(Path::new(NAMESPACES).join(name)).with_context(failed)?;
     on_thread(|| setns(namespace, CloneFlags::CLONE_NEWNET).with_context(failed).and_then(|()| work()))
 }
 

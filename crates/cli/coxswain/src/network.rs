@@ -5,16 +5,15 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::config::BuiltIn;
 use crate::host::{lock_host, run};
+use crate::namespaces::NAMESPACES;
 use crate::subnets::Used;
 
-/// The directory in which iproute2 keeps named network namespaces.
-pub const NAMESPACES: &str = crate::namespaces::NAMED;
 /// iproute2 mounts [`NAMESPACES`] on first use and never unmounts it. This file records that a cluster caused that.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -194,16 +193,14 @@ pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     })
 }
 
-/// Adds the host's route to a node's pods, which the API server uses for webhooks and proxying.
-pub fn route_pods(node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
-    ip(&format!("route replace {} via {}", pod_cidr.parse::<Ipv4Net>()?, node.address)).map(drop)
-}
-
-/// Like [`route_pods`], for either IP family. Ignores IPv6 unless the cluster is dual-stack.
+/// Adds the host's route to a node's pods, for the API server's webhooks and proxying. IPv6 needs a dual-stack cluster.
 pub(crate) fn route_via(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
-    let Ok(net) = pod_cidr.parse::<Ipv6Net>() else { return route_pods(node, pod_cidr) };
-    let Some(prefix) = cluster.ipv6() else { return Ok(()) };
-    ip(&format!("route replace {net} via {}", prefix.address(node.address))).map(drop)
+    let route = match (pod_cidr.parse()?, cluster.ipv6()) {
+        (IpNet::V4(net), _) => format!("{net} via {}", node.address),
+        (IpNet::V6(net), Some(prefix)) => format!("{net} via {}", prefix.address(node.address)),
+        (IpNet::V6(_), None) => return Ok(()),
+    };
+    ip(&format!("route replace {route}")).map(drop)
 }
 
 /// Routes the pod subnet through the first connected node, because another CNI plugin may ignore the nodes' pod CIDRs.

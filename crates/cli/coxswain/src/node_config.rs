@@ -46,9 +46,9 @@ impl Layout {
     }
 }
 
-/// Creates a node's directories, and writes configuration files that refer to the paths of `layout`.
-pub fn write(cluster: &Cluster, node: &Node, layout: &Layout) -> anyhow::Result<()> {
-    let on_host = Layout::on_host(node);
+/// Creates a node's directories, and writes configuration files that refer to the paths inside the node.
+pub fn write(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    let (layout, on_host) = (&Layout::standard(), Layout::on_host(node));
     for dir in on_host.dirs() {
         fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
     }
@@ -129,7 +129,7 @@ fn containerd(node: &Node, layout: &Layout) -> String {
     let [root, state, socket, cdi, cni_bin, cni_conf, registries] =
         [root, state, socket, cdi, cni_bin, cni_conf, registries].map(|path| path.display());
     let shim = node_programs::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
-    let (shim, shares_run) = (shim.display(), !layout.containerd_state.starts_with("/run/containerd"));
+    let shim = shim.display();
     let [status, uid_map] =
         ["/proc/self/status", "/proc/self/uid_map"].map(|path| fs::read_to_string(path).unwrap_or_default());
     let restricts_oom_scores = !can_lower_oom_scores(&status, &uid_map);
@@ -154,7 +154,7 @@ disabled_plugins = [
   sandbox_image = "{PAUSE_IMAGE}"
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
-  netns_mounts_under_state_dir = {shares_run}
+  netns_mounts_under_state_dir = false
   # Where the host may not lower OOM scores (in a container itself), sandboxes would fail to start.
   restrict_oom_score_adj = {restricts_oom_scores}
   # From 1.7 on.

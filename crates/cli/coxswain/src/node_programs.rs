@@ -13,9 +13,8 @@ const PROGRAMS: [&str; 6] = ["containerd", "containerd-shim-runc-v2", "ctr", "ru
 ///
 /// `COXSWAIN_RUNTIMES` lists one directory per node, separated by commas. An empty entry selects the host's runtime.
 pub fn runtime_dir(node: &Node) -> Option<PathBuf> {
-    let number: usize = node.name.strip_prefix("node-")?.parse().ok()?;
     let dirs = std::env::var("COXSWAIN_RUNTIMES").ok()?;
-    dirs.split(',').nth(number.checked_sub(1)?).filter(|dir| !dir.is_empty()).map(PathBuf::from)
+    dirs.split(',').nth(node.number().checked_sub(1)?.into()).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
 /// Replaces the environment variables that refer to the host's filesystem.

@@ -18,10 +18,8 @@ use sha2::{Digest as _, Sha256};
 use crate::cluster::{Cluster, Node};
 use crate::config::NodeSettings;
 use crate::node_config::{self, Layout};
-pub use crate::node_layout::is_reserved;
 use crate::node_layout::{HOST, READY, SYSTEM};
 use crate::node_programs::program_dirs;
-pub use crate::unit::init_pid;
 use crate::{data_dir, node_cgroup};
 
 /// The host's configuration that those programs need. The rest of `/etc` is not visible in nodes.

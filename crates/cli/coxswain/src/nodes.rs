@@ -34,7 +34,7 @@ fn lock_if(selector: &Selector, is_running: fn(&Cluster) -> bool) -> anyhow::Res
 pub fn add(selector: &Selector) -> anyhow::Result<Node> {
     let (mut cluster, _lock) = lock_running(selector)?;
     let node = cluster.add_node()?;
-    preflight::check(&cluster)?;
+    preflight::check(&cluster, &NodeSettings::load(&cluster.dir)?)?;
     cluster.save()?;
     // A restored record may not list a node whose files are still there.
     let is_new = !node.dir.exists();
@@ -56,7 +56,7 @@ fn undo_add(cluster: &mut Cluster, node: &Node, is_new: bool) -> anyhow::Result<
 pub fn start(selector: &Selector, name: &str) -> anyhow::Result<Node> {
     let (cluster, _lock) = lock_running(selector)?;
     let node = cluster.find_node(name)?;
-    preflight::check(&cluster)?;
+    preflight::check(&cluster, &NodeSettings::load(&cluster.dir)?)?;
     boot(&cluster, &node)?;
     Ok(node)
 }

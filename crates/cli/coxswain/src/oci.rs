@@ -79,10 +79,7 @@ impl Store {
         let hex = hex::encode(Sha256::digest(data));
         let path = self.dir.join("blobs/sha256").join(&hex);
         if !path.exists() {
-            let beside = path.with_extension("new");
-            fs::write(&beside, data)
-                .and_then(|()| fs::rename(&beside, &path))
-                .with_context(|| format!("cannot write {}", path.display()))?;
+            replace_file(&path, data)?;
         }
         Ok(json!({ "mediaType": media_type, "digest": format!("sha256:{hex}"), "size": data.len() }))
     }
@@ -103,11 +100,7 @@ impl Store {
             let name = format!("blobs/sha256/{hex}");
             append(&mut tar, &name, 0o644, &fs::read(self.dir.join(&name))?)?;
         }
-        let data = tar.into_inner()?;
-        let beside = path.with_extension("new");
-        fs::write(&beside, data)
-            .and_then(|()| fs::rename(&beside, &path))
-            .with_context(|| format!("cannot write {}", path.display()))
+        replace_file(&path, &tar.into_inner()?)
     }
 }
 
@@ -144,6 +137,13 @@ pub(crate) fn header(mode: u32, size: usize) -> tar::Header {
     header.set_uid(0);
     header.set_gid(0);
     header
+}
+
+/// Writes a file atomically, without the cost of a sync.
+fn replace_file(path: &Path, data: &[u8]) -> anyhow::Result<()> {
+    let draft = path.with_extension("new");
+    let written = fs::write(&draft, data).and_then(|()| fs::rename(&draft, path));
+    written.with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]

@@ -20,15 +20,11 @@ pub struct Ports {
     pub store: Vec<[u16; 3]>,
 }
 
-/// The standard client port of a store member, counted from 0.
-pub fn store_port(member: u16) -> u16 {
-    2379 + 10 * member
-}
-
 impl Ports {
     /// Upstream's ports. Store members are ten ports apart.
     pub fn standard(members: u16) -> Self {
-        let store = (0..members).map(store_port).map(|client| [client, client + 1, client + 2]).collect();
+        let store =
+            (0..members).map(|member| 2379 + 10 * member).map(|client| [client, client + 1, client + 2]).collect();
         Self { apiserver: APISERVER_PORT, controller_manager: 10257, scheduler: 10259, store }
     }
 

@@ -24,13 +24,8 @@ const PROGRAMS: [(&str, &str); 8] = [
     ("mount", "mount or util-linux"),
 ];
 
-/// Fails with a list of everything that would keep the cluster from starting.
-pub fn check(cluster: &Cluster) -> anyhow::Result<()> {
-    check_with(cluster, &NodeSettings::load(&cluster.dir)?)
-}
-
-/// Like [`check`], with node settings that are not saved yet.
-pub fn check_with(cluster: &Cluster, nodes: &NodeSettings) -> anyhow::Result<()> {
+/// Fails with a list of everything that would keep the cluster from starting. `nodes` need not be saved yet.
+pub fn check(cluster: &Cluster, nodes: &NodeSettings) -> anyhow::Result<()> {
     let mut problems = binaries(cluster);
     if cluster.has_nodes() {
         problems.extend(

@@ -1,5 +1,6 @@
 //! Identifies, signals and reaps processes by PID.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use nix::errno::Errno;
@@ -30,6 +31,13 @@ pub fn signal(pid: i32, signal: Signal) {
         Ok(()) | Err(Errno::ESRCH) => {}
         Err(error) => eprintln!("warning: failed to signal process {pid}: {error}"),
     }
+}
+
+/// The inode numbers of a process's sockets, as the tables in `/proc/PID/net` list them.
+pub fn socket_inodes(pid: i32) -> BTreeSet<String> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let targets = files.filter_map(|fd| fs::read_link(fd.path()).ok());
+    targets.filter_map(|it| Some(it.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned())).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::cluster::{Cluster, Node};
 use crate::config::Port;
-use crate::{container_nat, down, forward, preflight, unit, units};
+use crate::{container_nat, down, forward, preflight, process, unit, units};
 
 const DEADLINE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ fn reload(before: &Cluster, after: &Cluster, node: &Node) -> anyhow::Result<()> 
         return Ok(());
     }
     if let Some(pid) = unit::running(after, &forwarder.name) {
-        unit::signal(pid, Signal::SIGHUP);
+        process::signal(pid, Signal::SIGHUP);
     }
     let wanted = forward::published(after, node);
     let is_settled = |port: &&Port| {

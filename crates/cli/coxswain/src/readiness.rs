@@ -97,7 +97,7 @@ pub fn dns_server(cluster: &Cluster) -> anyhow::Result<()> {
 pub fn dns(cluster: &Cluster) -> anyhow::Result<()> {
     dns_server(cluster)?;
     // A broken DNS or proxy add-on must not keep the cluster from starting, or it could not be repaired.
-    if !cluster.has_kube_proxy() || !host_setup::built_ins::Dns::fetch(&cluster.api()?)?.is_built_in_only() {
+    if !cluster.has(BuiltIn::Proxy) || !host_setup::built_ins::Dns::fetch(&cluster.api()?)?.is_built_in_only() {
         return Ok(());
     }
     let node = cluster.nodes().into_iter().next().context("the cluster has no node")?;

@@ -16,10 +16,12 @@ const AUDIT_DIR: &str = "log/audit";
 
 /// Returns the locations of the files, or `None` if the cluster was created without the flag.
 pub fn settings(cluster: &Cluster) -> Option<Settings> {
-    let dir = cluster.dir.join(DIR);
-    let mut settings = Settings::new(dir.join("encryption.yaml"), dir, cluster.dir.join(AUDIT_DIR).join("audit.log"));
-    settings.has_anonymous_flag = has_extra_arg(cluster, "--anonymous-auth");
-    cluster.has_kubeadm_security().then_some(settings)
+    cluster.has_kubeadm_security().then(|| Settings {
+        encryption_config: cluster.dir.join(DIR).join("encryption.yaml"),
+        policy_dir: cluster.dir.join(DIR),
+        audit_log: cluster.dir.join(AUDIT_DIR).join("audit.log"),
+        has_anonymous_flag: has_extra_arg(cluster, "--anonymous-auth"),
+    })
 }
 
 fn has_extra_arg(cluster: &Cluster, flag: &str) -> bool {

@@ -9,6 +9,7 @@ mod runtime;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use host_setup::system::in_parallel;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -51,12 +52,7 @@ pub fn stop_pods(
                 signal_processes(node, plan::longest_grace(&pods, grace_seconds), progress)
             })
         };
-        std::thread::scope(|scope| {
-            let threads = Vec::from_iter(nodes.iter().map(|node| scope.spawn(move || stop(node))));
-            threads
-                .into_iter()
-                .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        })?;
+        in_parallel(nodes.iter().copied(), stop).into_iter().collect::<anyhow::Result<()>>()?;
         nodes.retain(|node| sweep::has_processes(node));
     }
     Ok(())

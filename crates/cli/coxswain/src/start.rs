@@ -3,12 +3,12 @@
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use host_setup::certs::{self, Renew};
+use host_setup::certs;
 use jiff::Timestamp;
 
 use crate::cluster::{Cluster, Node, Store};
 use crate::config::BuiltIn;
-use crate::node_config::{self, Layout};
+use crate::node_config;
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
 use crate::{addons, data_dir, deferred, images, migrate, network, preflight, readiness, security, units};
@@ -93,9 +93,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
 
 /// Creates the certificates and kubeconfigs that are missing, and renews those that are due.
 pub fn certificates(cluster: &Cluster) -> anyhow::Result<()> {
-    let (dirs, trust, now) = (cluster.cert_dirs(), cluster.trust(), Timestamp::now());
-    certs::ensure_certificates(&dirs, &trust, Renew::Due, now)?;
-    certs::ensure_kubeconfigs(&dirs, &trust, Renew::Due, now).map(drop)
+    certs::ensure_all(&cluster.cert_dirs(), &cluster.trust(), Timestamp::now()).map(drop)
 }
 
 fn names(units: &[Unit]) -> Vec<String> {
@@ -142,7 +140,7 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
         data_dir::create_private(cluster)?;
         for node in nodes {
             network::ensure_node(cluster, node)?;
-            node_config::write(cluster, node, &Layout::standard())?;
+            node_config::write(cluster, node)?;
             ensure_all(cluster, &units::node_base(cluster, node))?;
         }
         nodes.iter().try_for_each(|node| {

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use anyhow::bail;
+use host_setup::table;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
@@ -114,9 +115,9 @@ impl Status {
         let components = self.components.iter().map(|unit| [unit.name.clone(), unit.state.into(), pid(unit.pid)]);
         let tables = [
             summary(std::slice::from_ref(self)),
-            table(["NODE", "STATE", "ADDRESS"], nodes),
+            table::render(["NODE", "STATE", "ADDRESS"], nodes),
             port_table(&self.ports),
-            table(["COMPONENT", "STATE", "PID"], components),
+            table::render(["COMPONENT", "STATE", "PID"], components),
         ];
         let note =
             "Admission has refused updates, which are being retried. For the reason, run: coxswain logs supervisor\n";
@@ -145,22 +146,13 @@ pub fn summary(all: &[Status]) -> String {
             status.dir.display().to_string(),
         ]
     };
-    table(["NAME", "STATE", "NODES", "SERVER", "DIRECTORY"], all.iter().map(row))
+    table::render(["NAME", "STATE", "NODES", "SERVER", "DIRECTORY"], all.iter().map(row))
 }
 
 /// The text of `coxswain port list`.
 pub fn port_table(ports: &[Port]) -> String {
     let row = |port: &Port| [format!("{}/{}", port.host, port.protocol), format!("{}:{}", port.node, port.node_port)];
-    table(["HOST PORT", "TARGET"], ports.iter().map(row))
-}
-
-/// Aligns rows below their headings.
-pub fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows = Vec::from_iter([headings.map(String::from)].into_iter().chain(rows));
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    let line =
-        |row: &[String; N]| String::from_iter(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}   ")));
-    rows.iter().map(|row| line(row).trim_end().to_owned() + "\n").collect()
+    table::render(["HOST PORT", "TARGET"], ports.iter().map(row))
 }
 
 /// Finds a component's log file. The node and the `kube-` prefix may be omitted if only one component matches.

@@ -17,14 +17,6 @@ pub struct Steps {
     plain: bool,
 }
 
-/// A failed step, with the logs that explain it.
-#[derive(Debug, thiserror::Error)]
-#[error("failed to {step}")]
-pub struct Failed {
-    step: String,
-    source: anyhow::Error,
-}
-
 /// Lets a running step print lines and record warnings. Text is escaped, because it may come from a container.
 pub(crate) struct Progress {
     bar: ProgressBar,
@@ -101,7 +93,7 @@ impl Steps {
                 if crate::interrupt::check().is_ok() {
                     show_logs(cluster, &suspect_units(cluster, units));
                 }
-                Err(Failed { step: name.to_owned(), source }.into())
+                Err(source.context(format!("failed to {name}")))
             }
         }
     }

@@ -14,8 +14,6 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use crate::cluster::{Cluster, RECORD};
 use crate::{addons, deferred, process, unit, units};
 
-/// The supervisor's unit name.
-pub const UNIT: &str = unit::SUPERVISOR;
 const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
 /// A daemon that crashes this long after its last restart is restarted without delay.
@@ -53,7 +51,7 @@ pub(crate) fn run(cluster: &Cluster) {
     while !matches!(cluster.dir.join(RECORD).try_exists(), Ok(false)) {
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status.pid().is_some()) {}
         let mut has_crashed = false;
-        for name in unit::recorded(cluster).into_iter().filter(|name| name != UNIT) {
+        for name in unit::recorded(cluster).into_iter().filter(|name| name != unit::SUPERVISOR) {
             rotate_log(cluster, &name)
                 .unwrap_or_else(|error| log(&format!("failed to rotate the {name} log: {error}")));
             match unit::running(cluster, &name).and_then(|pid| Some((pid, process::start_time(pid)?))) {
@@ -69,7 +67,7 @@ pub(crate) fn run(cluster: &Cluster) {
     // Without the directory, no command could stop these processes any more.
     for (pid, start) in processes.into_values() {
         if process::start_time(pid) == Some(start) {
-            unit::signal(pid, Signal::SIGKILL);
+            process::signal(pid, Signal::SIGKILL);
         }
     }
     crate::down::release_host(cluster).unwrap_or_else(|error| log(&format!("failed to clean up the host: {error:#}")));

@@ -1,5 +1,5 @@
 //! Removes what containers leave behind when their runtime does not clean up: processes, shims and their sockets,
-//! cgroups and mounts. They are found only through the cluster's directory and its nodes' cgroups, so nothing else is
+//! and cgroups. They are found only through the cluster's directory and its nodes' cgroups, so nothing else is
 //! affected.
 
 use std::collections::BTreeSet;
@@ -133,13 +133,7 @@ fn is_shim_of(pid: i32, own: &str) -> bool {
 
 /// The paths of the sockets that a shim listens on.
 fn shim_sockets(pid: i32) -> Vec<PathBuf> {
-    let inodes: BTreeSet<String> = fs::read_dir(format!("/proc/{pid}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|fd| fs::read_link(fd.path()).ok())
-        .filter_map(|target| Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
-        .collect();
+    let inodes = process::socket_inodes(pid);
     let table = fs::read_to_string(format!("/proc/{pid}/net/unix")).unwrap_or_default();
     let path = |line: &str| {
         let mut words = line.split_whitespace().skip(6);
@@ -223,11 +217,6 @@ pub(crate) fn remove_session_cgroup(cluster: &Cluster) {
     for cgroup in session_cgroups(cluster) {
         let _ = fs::remove_dir(cgroup);
     }
-}
-
-/// Unmounts everything below the directory, the innermost first.
-pub fn mounts(directory: &Path) -> anyhow::Result<()> {
-    host_setup::system::unmount_below(directory)
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //!
 //! A unit with a PID file but no process has crashed. [`stop`] removes the file.
 
-use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -19,8 +18,7 @@ use nix::unistd::setsid;
 use crate::cluster::{Cluster, Node};
 use crate::config::{NodeSettings, Protocol};
 use crate::node_layout::READY;
-pub use crate::process::signal;
-use crate::process::{reap, start_time};
+use crate::process::{self, reap, signal, start_time};
 use crate::{namespaces, node_cgroup, node_programs};
 
 /// The supervisor's unit name.
@@ -214,13 +212,7 @@ pub(crate) fn listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port:
     // The kernel's codes for a listening and for an unconnected socket.
     let listening = if protocol == Protocol::Tcp { "0A" } else { "07" };
     let Some(pid) = running(cluster, unit) else { return 0 };
-    let own: BTreeSet<String> = fs::read_dir(format!("/proc/{pid}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|fd| fs::read_link(fd.path()).ok())
-        .filter_map(|target| Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
-        .collect();
+    let own = process::socket_inodes(pid);
     let suffix = format!(":{port:04X}");
     let tables = ["", "6"].map(|family| fs::read_to_string(format!("/proc/{pid}/net/{protocol}{family}")));
     let is_listener = |line: &&str| {

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
 use crate::host::which;
 use crate::node_config::Layout;
-pub use crate::node_programs::runtime_dir;
+use crate::node_programs::runtime_dir;
 use crate::unit::{Place, SUPERVISOR, Unit};
 use crate::{forward, security};
 
@@ -90,7 +90,7 @@ pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
 pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let layout = Layout::standard();
     let mut all = vec![kubelet(cluster, node, &layout)];
-    all.extend(cluster.has_kube_proxy().then(|| proxy(cluster, node)));
+    all.extend(cluster.has(BuiltIn::Proxy).then(|| proxy(cluster, node)));
     all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node, &layout)));
     let needs_announcer = cluster.has(BuiltIn::LoadBalancer) && !cluster.has(BuiltIn::Podnet);
     all.extend(needs_announcer.then(|| load_balancer(cluster, node)));

@@ -13,8 +13,8 @@ use crate::reservation::Reservations;
 pub use crate::start::Development;
 use crate::switches::{Requested, Switches};
 use crate::{
-    addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, start, supervisor,
-    unit, units, volumes,
+    addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, start, unit,
+    units, volumes,
 };
 
 /// The settings that are saved beside the cluster's record.
@@ -69,14 +69,14 @@ pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&Development
     }
     security::check_extra_args(&cluster)?;
     data_dir::check_path(&dir, cluster.has_nodes())?;
-    preflight::check_with(&cluster, &extras.nodes)?;
+    preflight::check(&cluster, &extras.nodes)?;
     let _lock = interrupt::catching(|| match &previous {
         Some(previous) => resume(&mut cluster, previous, extras, development).map(|()| lock),
         None => create(&mut cluster, extras, development).map(Some),
     })?;
     security::check_secrets(&cluster);
     if flags.no_restart || cluster.is_legacy() {
-        down::stop_units(&cluster, |name| name == supervisor::UNIT);
+        down::stop_units(&cluster, |name| name == unit::SUPERVISOR);
     } else {
         units::supervisor(&cluster).ensure(&cluster)?;
     }

@@ -42,7 +42,7 @@ pub fn run(host: Arc<dyn Host>) -> anyhow::Result<()> {
     let own_release = local::release("current").unwrap_or_default();
     let (trust, downloads) = (Trust::read()?, transfer::Client::new()?);
     let mut agent = Agent { host, trust, downloads, next_fetch: Instant::now(), refusal: None };
-    agent.host.control_plane_address().map(transfer::serve).transpose()?;
+    agent.host.api_server().map(|at| transfer::serve(at.ip())).transpose()?;
     let changes = watch(agent.host.clone());
     let (mut synced, mut is_changed, mut due) = (None, false, Instant::now());
     loop {
@@ -67,7 +67,7 @@ fn watch(host: Arc<dyn Host>) -> Receiver<()> {
     std::thread::spawn(move || {
         loop {
             let changed = || notify.try_send(()).unwrap_or_default();
-            if let Err(error) = host.connect().and_then(|api| api.watch(&cluster::watch_path(), changed)) {
+            if let Err(error) = host.connect(None).and_then(|api| api.watch(&cluster::watch_path(), changed)) {
                 tracing::debug!(%error, "API server watch failed, will retry");
             }
             std::thread::sleep(BUSY_PERIOD);
@@ -106,7 +106,7 @@ impl Agent {
             _ if was_running || is_step_active => return Ok(Duration::ZERO),
             _ => {}
         }
-        let api = self.host.connect()?;
+        let api = self.host.connect(None)?;
         let published = Published::fetch(&api)?;
         let verified = published.signed.as_ref().map(|signed| self.verify(signed, &state)).transpose();
         self.set_refusal(verified.as_ref().err().map(|error| format!("{error:#}")));
@@ -121,7 +121,7 @@ impl Agent {
             Phase::Fetching | Phase::Running => RETRY_PERIOD,
             _ => IDLE_PERIOD,
         };
-        if let Some((signed, order)) = current.filter(|_| self.host.control_plane_address().is_some()) {
+        if let Some((signed, order)) = current.filter(|_| self.host.api_server().is_some()) {
             period = period.min(self.schedule(&api, signed, &order, &published)?);
         }
         Ok(period)
@@ -177,7 +177,7 @@ impl Agent {
     }
 
     fn prepare(&mut self, state: &mut State, order: &Order) -> anyhow::Result<()> {
-        let is_control_plane = self.host.control_plane_address().is_some();
+        let is_control_plane = self.host.api_server().is_some();
         let member = order.member(self.host.node_name(), &state.id);
         if member.is_none_or(|member| member.control_plane.is_some() != is_control_plane) {
             return state.enter(Phase::Failed, "the order has the wrong role for this host");

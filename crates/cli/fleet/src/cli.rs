@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Write as _;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -136,12 +135,12 @@ impl Fleet {
     pub fn run(self, host: Arc<dyn Host>) -> anyhow::Result<()> {
         let is_local =
             matches!(self.command, Command::Enable { .. } | Command::Disable | Command::Agent | Command::Step);
-        ensure!(is_local || host.control_plane_address().is_some(), "this command must be run on a control-plane node");
+        ensure!(is_local || host.api_server().is_some(), "this command must be run on a control-plane node");
         match self.command {
             Command::Init(key) => init(&*host, &key),
             Command::Enable { pin } => {
                 // The pin never comes from the API, so an unreachable or refusing one is no obstacle.
-                let id = host.connect().and_then(|api| cluster::id(&api));
+                let id = host.connect(None).and_then(|api| cluster::id(&api));
                 ensure!(id.ok().is_none_or(|id| id == pin.cluster()), "this pin is for another cluster");
                 enable(&pin)
             }
@@ -186,7 +185,7 @@ fn init(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
             if files::read(&key.key)?.is_none() {
                 files::write(&key.key, &format!("{}\n", hex::encode(rand::random::<[u8; 32]>())), PRIVATE)?;
             }
-            key.read()?.pin(&cluster::id(&host.connect()?)?)?
+            key.read()?.pin(&cluster::id(&host.connect(None)?)?)?
         }
     };
     enable(&pin)?;
@@ -229,7 +228,7 @@ fn disable(host: &dyn Host) -> anyhow::Result<()> {
     }
     systemctl("disable", &[AGENT_UNIT])?;
     files::remove(local::DIR)?;
-    if let Err(error) = host.connect().and_then(|api| cluster::set_report(&api, host.node_name(), None)) {
+    if let Err(error) = host.connect(None).and_then(|api| cluster::set_report(&api, host.node_name(), None)) {
         eprintln!("warning: plans include this host until you run this command again: {error:#}");
     }
     println!("This host no longer follows fleet orders.");
@@ -267,10 +266,8 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Op
 /// Needs up to two orders, because no daemon may be newer than an API server: control-plane nodes finish in the second.
 fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<()> {
     let target = choice::requested(Some(version))?.context("--kubernetes-version must be a version, such as v1.37")?;
-    let (pin, stored) = (Trust::read()?.pin, version_move::stored::fetch(&host.connect()?)?);
-    if let Some(report) =
-        Move::plan(host.for_move(), Some([stored, target]))?.map(|it| it.check()).transpose()?.flatten()
-    {
+    let (pin, stored) = (Trust::read()?.pin, version_move::stored::fetch(&host.connect(None)?)?);
+    if let Some(report) = Move::plan(host, Some([stored, target]))?.map(|it| it.check()).transpose()?.flatten() {
         print!("{}", report.risks());
     }
     let (action, status) = (Action::Move { to: target.to_string() }, Status::fetch(host, &pin)?);
@@ -283,13 +280,13 @@ fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<(
         // This cancels a move that failed on its first host.
         options.key.read_pinned(&pin)?;
         ensure!(options.yes || confirm()?, "the Kubernetes version was not changed");
-        version_move::stored::store(&host.connect()?, target)?;
+        version_move::stored::store(&host.connect(None)?, target)?;
     }
     let status = Status::fetch(host, &pin)?;
     if has_work(&status) {
         Options { yes: true, ..options }.order(host, &pin, &status, action.clone(), &[])?;
     }
-    let left = version_move::unmoved(host.for_move(), target)?;
+    let left = version_move::unmoved(host, target)?;
     ensure!(
         left.is_empty(),
         "the move is not finished on {}: run `kubeadm upgrade node` on the hosts that were skipped, and then this again",
@@ -320,7 +317,7 @@ fn cancel(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
     let (key, status) = (key.read_pinned(&pin)?, Status::fetch(host, &pin)?);
     ensure!(status.published.signed.is_some(), "there is no order to cancel");
     let order = new_order(&pin, &status, Action::Cancel)?;
-    status.published.replace(&host.connect()?, &key.sign(&order), &Rollout::default())?;
+    status.published.replace(&host.connect(None)?, &key.sign(&order), &Rollout::default())?;
     println!("The order is cancelled. A host that is already restarting its components finishes.");
     Ok(())
 }
@@ -399,7 +396,7 @@ impl Options {
         for (path, package) in paths.iter().zip(order.packages()) {
             package::store(PACKAGES.as_ref(), package, File::open(path)?)?;
         }
-        let published = status.published.replace(&host.connect()?, &key.sign(&order), &Rollout::default());
+        let published = status.published.replace(&host.connect(None)?, &key.sign(&order), &Rollout::default());
         published.context("cannot publish the order")?;
         println!("The order is published, and continues without this command. See `kubeadm fleet status`.");
         if self.no_wait { Ok(()) } else { status::follow(host, pin, Some(order.sequence)) }
@@ -407,8 +404,5 @@ impl Options {
 }
 
 fn confirm() -> anyhow::Result<bool> {
-    print!("Are you sure you want to proceed? [y/N]: ");
-    std::io::stdout().flush()?;
-    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
+    system::confirm(std::io::stdout(), "Are you sure you want to proceed?")
 }

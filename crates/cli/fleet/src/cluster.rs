@@ -96,9 +96,9 @@ impl Node {
 pub fn nodes(host: &dyn Host, api: &Api) -> anyhow::Result<Vec<Node>> {
     let listed = api.list("/api/v1/nodes")?;
     let mut all = BTreeMap::from_iter(listed.iter().map(Node::of).map(|node| (node.name.clone(), node)));
-    for (name, address) in host.control_planes(api)? {
+    for (name, address) in host.api_servers(api)? {
         let missing = Node { name: name.clone(), not_ready_since: Some(Timestamp::UNIX_EPOCH), ..Node::default() };
-        all.entry(name).or_insert(missing).control_plane = Some(address);
+        all.entry(name).or_insert(missing).control_plane = Some(address.ip());
     }
     let mut all = Vec::from_iter(all.into_values());
     all.sort_by_key(|node| node.control_plane.is_none());

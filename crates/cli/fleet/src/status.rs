@@ -27,7 +27,7 @@ pub struct Status {
 
 impl Status {
     pub fn fetch(host: &dyn Host, pin: &Pin) -> anyhow::Result<Self> {
-        let (api, last_sequence) = (host.connect()?, State::read()?.sequence);
+        let (api, last_sequence) = (host.connect(None)?, State::read()?.sequence);
         let (published, nodes) = (Published::fetch(&api)?, cluster::nodes(host, &api)?);
         let order = published.signed.as_ref().map(|signed| {
             let order = signed.verify(pin, last_sequence)?;
@@ -102,7 +102,7 @@ impl Status {
 
 /// The `Rollout` check of `kubeadm doctor`. Fails if the last order ended before all hosts were done.
 pub fn check(host: &dyn Host) -> anyhow::Result<String> {
-    let (Some(_), Ok(trust)) = (host.control_plane_address(), Trust::read()) else {
+    let (Some(_), Ok(trust)) = (host.api_server(), Trust::read()) else {
         return Ok("skipped: not a control-plane node that uses `kubeadm fleet`".to_owned());
     };
     let status = Status::fetch(host, &trust.pin)?;

@@ -47,7 +47,7 @@ pub fn run(host: &dyn Host) -> anyhow::Result<()> {
     let cleaned = step.clean_up();
     match outcome.and(cleaned) {
         Ok(()) => {
-            if host.control_plane_address().is_none() {
+            if host.api_server().is_none() {
                 package::prune(PACKAGES.as_ref(), &[]).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
             }
             step.state.enter(Phase::Done, "")
@@ -112,7 +112,7 @@ impl Step<'_> {
             }
             (Work::Rollback { to }, _) => {
                 self.announce(&format!("rolling back to {to}"))?;
-                if !has_begun && self.host.control_plane_address().is_some() {
+                if !has_begun && self.host.api_server().is_some() {
                     self.kubeadm(&["backup", ROLLBACK_BACKUP])?;
                 }
                 self.kubeadm(&["upgrade", "rollback"])
@@ -136,7 +136,7 @@ impl Step<'_> {
         let started = Instant::now();
         loop {
             ensure!(Timestamp::now() < order.expires, Withdrawn);
-            let outcome = self.host.connect().and_then(|api| {
+            let outcome = self.host.connect(None).and_then(|api| {
                 let Published { signed, rollout, .. } = Published::fetch(&api)?;
                 ensure!(signed == self.state.order && rollout.allows(self.host.node_name()), Withdrawn);
                 attempt(self, &api)
@@ -220,7 +220,7 @@ impl Step<'_> {
     /// A host that is left between two releases stays cordoned.
     fn clean_up(&mut self) -> anyhow::Result<()> {
         if self.state.has_cordoned && !self.installation().is_interrupted {
-            until(UNCORDON_TIMEOUT, || drain::set_cordoned(&self.host.connect()?, self.host.node_name(), false))
+            until(UNCORDON_TIMEOUT, || drain::set_cordoned(&self.host.connect(None)?, self.host.node_name(), false))
                 .context("cannot uncordon the node")?;
             self.state.has_cordoned = false;
         }

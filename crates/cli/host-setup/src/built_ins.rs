@@ -125,19 +125,14 @@ fn is_old_reader_bound(api: &Api) -> anyhow::Result<bool> {
 }
 
 /// The watch requests whose events call for [`reconcile`].
-pub fn all_watches() -> Vec<String> {
-    let (list, name) = METRICS_API.rsplit_once('/').unwrap_or_default();
-    let metrics = format!("{list}?watch=true&timeoutSeconds=1800&fieldSelector=metadata.name%3D{name}");
-    watches().into_iter().chain([metrics]).collect()
-}
-
-/// Returns the subset of [`all_watches`] for DNS and the default StorageClass.
-pub fn watches() -> [String; 3] {
+pub fn watches() -> [String; 4] {
+    let (api_services, metrics) = METRICS_API.rsplit_once('/').unwrap_or_default();
     let watch = "watch=true&timeoutSeconds=1800";
     [
         format!("{SERVICES}?{watch}&fieldSelector=metadata.name%3Dkube-dns"),
         format!("{SLICES}?{watch}&{DNS_SLICES}"),
         format!("{CLASSES}?{watch}"),
+        format!("{api_services}?{watch}&fieldSelector=metadata.name%3D{metrics}"),
     ]
 }
 

@@ -56,19 +56,6 @@ pub struct Wanted {
 pub type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
 
 impl Wanted {
-    fn none(dirs: &Dirs, cluster: &Cluster) -> Self {
-        let (dirs, server, cluster) = (dirs.clone(), cluster.server.clone(), cluster.name.clone());
-        Self {
-            dirs,
-            cluster,
-            server,
-            others: Vec::new(),
-            is_signer: true,
-            kubeconfigs: Vec::new(),
-            certificates: Vec::new(),
-        }
-    }
-
     /// Adds the files that it writes to `written`. Kubeconfigs come first, because the node's own is used to request
     /// the rest.
     pub fn ensure(
@@ -139,17 +126,8 @@ fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
     }
 }
 
-/// Signs with the keys in a directory.
+/// Returns a function that signs with the CA keys in `dirs`, and generates keys of this type.
 pub fn signer(
-    dirs: &Dirs,
-    lifetime: SignedDuration,
-    now: Timestamp,
-) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
-    signer_with(dirs, Algorithm::default(), lifetime, now)
-}
-
-/// Like [`signer`], generating keys of the given type.
-pub fn signer_with(
     dirs: &Dirs,
     algorithm: Algorithm,
     lifetime: SignedDuration,
@@ -200,30 +178,20 @@ pub fn upstream_name(path: &str) -> String {
     path.replace('/', "-")
 }
 
-/// Ensures the certificates and ServiceAccount keys, and returns the files written.
-pub fn ensure_certificates(
-    dirs: &Dirs,
-    cluster: &Cluster,
-    renew: Renew,
-    now: Timestamp,
-) -> anyhow::Result<Vec<PathBuf>> {
+/// Ensures the CAs, ServiceAccount keys, certificates and kubeconfigs of a local cluster. Returns the files written.
+pub fn ensure_all(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> anyhow::Result<Vec<PathBuf>> {
     let mut written = ensure_authorities(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
     service_account_keys(dirs, Algorithm::default(), &mut written)?;
-    let wanted = Wanted { certificates: layout::certificates(cluster), ..Wanted::none(dirs, cluster) };
-    wanted.ensure(&signer(dirs, LEAF_LIFETIME, now), renew, now, &mut written)?;
-    Ok(written)
-}
-
-/// Ensures the kubeconfigs, and returns the files written. The certificates must exist.
-pub fn ensure_kubeconfigs(
-    dirs: &Dirs,
-    cluster: &Cluster,
-    renew: Renew,
-    now: Timestamp,
-) -> anyhow::Result<Vec<PathBuf>> {
-    let (wanted, mut written) =
-        (Wanted { kubeconfigs: layout::kubeconfigs(cluster), ..Wanted::none(dirs, cluster) }, Vec::new());
-    wanted.ensure(&signer(dirs, LEAF_LIFETIME, now), renew, now, &mut written)?;
+    let wanted = Wanted {
+        dirs: dirs.clone(),
+        cluster: cluster.name.clone(),
+        server: cluster.server.clone(),
+        others: Vec::new(),
+        is_signer: true,
+        kubeconfigs: layout::kubeconfigs(cluster),
+        certificates: layout::certificates(cluster),
+    };
+    wanted.ensure(&signer(dirs, Algorithm::default(), LEAF_LIFETIME, now), Renew::Due, now, &mut written)?;
     Ok(written)
 }
 
@@ -359,8 +327,7 @@ mod tests {
     }
 
     fn ensure(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> Vec<String> {
-        let mut written = ensure_certificates(dirs, cluster, Renew::Due, now).expect("certificates");
-        written.extend(ensure_kubeconfigs(dirs, cluster, Renew::Due, now).expect("kubeconfigs"));
+        let written = ensure_all(dirs, cluster, now).expect("certificates and kubeconfigs");
         written.iter().map(|p| p.file_name().expect("a file").to_string_lossy().into_owned()).collect()
     }
 
@@ -401,7 +368,7 @@ mod tests {
             .iter()
             .try_for_each(|name| std::fs::remove_file(dirs.certs.join(name)))
             .expect("there");
-        let error = ensure_certificates(&dirs, &cluster(), Renew::Due, Timestamp::UNIX_EPOCH).expect_err("refused");
+        let error = ensure_all(&dirs, &cluster(), Timestamp::UNIX_EPOCH).expect_err("refused");
         assert!(error.to_string().contains("ca.key is missing"), "{error}");
     }
 

@@ -28,7 +28,6 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The two kinds of cluster.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Kind {
     /// Each node has a host to itself, so daemons can listen on loopback or on all addresses.
     Kubeadm {
@@ -48,7 +47,6 @@ pub enum Kind {
 
 /// The store that an API server uses.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Store<'a> {
     /// The client URLs of the cluster's own store.
     Own(&'a [String]),
@@ -156,15 +154,16 @@ impl Cluster {
                 .with_each("allow-expired-node-renewal", renews_nodes.then_some("true"))
                 .with("encryption-provider-config", &security.encryption_config)
                 .with("encryption-provider-config-automatic-reload", "true")
-                .with("audit-policy-file", security.audit_policy())
+                .with("audit-policy-file", security.policy_dir.join(security::AUDIT_POLICY))
                 .with("audit-log-path", &security.audit_log)
                 .with("audit-log-maxage", "30")
                 .with("audit-log-maxbackup", "10")
                 .with("audit-log-maxsize", "100");
         }
+        let policies = security.filter(|it| !it.has_anonymous_flag).map(|it| &it.policy_dir);
         flags = flags
             .with("bind-address", self.reachable(self.address).to_string())
-            .with_each("authentication-config", security.and_then(security::Settings::authentication_config));
+            .with_each("authentication-config", policies.map(|dir| dir.join(security::AUTHENTICATION)));
         match self.kind {
             // These modes are the default. Without the flag, extraArgs can set `authorization-config`.
             Kind::Kubeadm { .. } => flags,

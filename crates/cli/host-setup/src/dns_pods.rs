@@ -20,7 +20,6 @@ pub(crate) fn selector() -> Value {
 
 /// The settings of the DNS pods.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct DnsPods {
     /// Flags of kube-dns, as `--name=value`. Those that name files or addresses of the host are left out.
     pub args: Vec<String>,

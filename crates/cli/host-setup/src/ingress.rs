@@ -20,7 +20,6 @@ const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
 /// Traefik's placement, address and image.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// Traefik can read all Secrets, so its token should not be on workers.
     pub control_plane_only: bool,
@@ -32,17 +31,11 @@ pub struct Settings {
     pub keeps_image: bool,
 }
 
-/// Installs or updates Traefik on ports 80 and 443 of every node, without waiting for its pods.
+/// Installs or updates Traefik on ports 80 and 443, without waiting for its pods. Returns warnings for the user.
 ///
 /// Missing Gateway API CRDs are read from `$COXSWAIN_GATEWAY_API_DIR` if that is set, or else downloaded into `crd_dir`
-/// once. If they are unavailable, only Ingress is served, and a warning for the user is returned.
-pub fn apply(api: &Api, crd_dir: &Path) -> anyhow::Result<Option<String>> {
-    let warnings = apply_with(api, crd_dir, &Settings::default())?;
-    Ok((!warnings.is_empty()).then(|| warnings.join("; ")))
-}
-
-/// Like [`apply`], with settings. Returns warnings for the user.
-pub fn apply_with(api: &Api, crd_dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>> {
+/// once. If they are unavailable, only Ingress is served.
+pub fn apply(api: &Api, crd_dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>> {
     let live = api.find(DAEMON_SET)?;
     let classes = api.list("/apis/networking.k8s.io/v1/ingressclasses")?;
     // A class that was added later is not served, and must not keep the cluster from starting.

@@ -11,7 +11,6 @@ use crate::{files, system};
 
 /// Something that a node does and that needs kernel modules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// containerd's `overlayfs` snapshotter.
     Overlay,

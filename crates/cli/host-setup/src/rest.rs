@@ -2,7 +2,6 @@
 
 mod refusal;
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -25,28 +24,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(15);
 pub const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// The path of the Secrets in `kube-system`.
 pub const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
-/// The directory of the kubeconfigs on a kubeadm host.
-pub const KUBECONFIG_DIR: &str = "/etc/kubernetes";
 
+const PAGE_SIZE: usize = 250;
 /// The API server ends a write after 34 s.
 const MAX_WRITE_TIMEOUT: Duration = Duration::from_secs(40);
-
-/// Selects the credentials and the API server that a kubeadm host uses. The default describes a worker.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct HostAccess {
-    /// Whether the host has the administrator's kubeconfig, and not only the kubelet's.
-    pub is_control_plane: bool,
-    /// The API server to use in place of the kubeconfig's, which is the virtual IP.
-    pub direct_server: Option<SocketAddr>,
-}
-
-impl HostAccess {
-    fn context(&self) -> anyhow::Result<kubeconfig::Context> {
-        let file = if self.is_control_plane { "admin.conf" } else { "kubelet.conf" };
-        Ok(kubeconfig::Context::read(&Path::new(KUBECONFIG_DIR).join(file))?)
-    }
-}
 
 /// A blocking client of the API server.
 pub struct Api {
@@ -87,7 +68,8 @@ impl Api {
         Self::connect(kubeconfig::Context::complete(Kubeconfig { files: Vec::new(), ..config })?)
     }
 
-    fn connect(mut context: kubeconfig::Context) -> anyhow::Result<Self> {
+    /// Connects with a kubeconfig that the caller has read, and may have changed.
+    pub fn connect(mut context: kubeconfig::Context) -> anyhow::Result<Self> {
         let _within = RUNTIME.enter();
         context.config.files.clear();
         let client = client::connect::connect_context(context.clone(), "kubeadm")?;
@@ -103,22 +85,6 @@ impl Api {
     /// Returns the underlying async client.
     pub fn into_client(self) -> client::kube::Client {
         self.client
-    }
-
-    /// Connects with the host's most privileged kubeconfig, without depending on the virtual IP.
-    pub fn own(host: &HostAccess) -> anyhow::Result<Self> {
-        let mut context = host.context()?;
-        if let Some(server) = host.direct_server {
-            context.config.server = format!("https://{server}").parse()?;
-        }
-        Self::connect(context)
-    }
-
-    /// Like [`Api::own`], but connects only to `server`.
-    pub fn at(host: &HostAccess, server: SocketAddr) -> anyhow::Result<Self> {
-        let mut context = host.context()?;
-        (context.config.server, context.config.others) = (format!("https://{server}").parse()?, Vec::new());
-        Self::connect(context)
     }
 
     /// Connects without credentials and without verifying the server, so the caller must verify the responses.
@@ -193,6 +159,23 @@ impl Api {
     /// Returns the items of a list.
     pub fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
         Ok(serde_json::from_value(self.get(path)?["items"].take())?)
+    }
+
+    /// Like [`Api::list`], but requests one page at a time. An error ends the iteration.
+    pub fn list_paged(&self, path: &str) -> impl Iterator<Item = anyhow::Result<Value>> + use<'_> {
+        let first = format!("{path}{}limit={PAGE_SIZE}", if path.contains('?') { '&' } else { '?' });
+        let pages = std::iter::successors(Some(self.get(&first)), move |page| {
+            let token = api::meta::text(page.as_ref().ok()?, "continue");
+            let encoded = String::from_iter(url::form_urlencoded::byte_serialize(token.as_bytes()));
+            (!token.is_empty()).then(|| self.get(&format!("{first}&continue={encoded}")))
+        });
+        pages.flat_map(|page| match page {
+            Ok(mut page) => match page.get_mut("items").map(Value::take) {
+                Some(Value::Array(items)) => items.into_iter().map(Ok).collect(),
+                _ => Vec::new(),
+            },
+            Err(error) => vec![Err(error)],
+        })
     }
 
     /// Creates an object.

@@ -9,8 +9,8 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::files;
 
-const AUDIT_POLICY: &str = "audit.yaml";
-const AUTHENTICATION: &str = "authentication.yaml";
+pub(crate) const AUDIT_POLICY: &str = "audit.yaml";
+pub(crate) const AUTHENTICATION: &str = "authentication.yaml";
 const ENCRYPTION_TEMPLATE: &str = include_str!("../../../../deploy/kubeadm/encryption.yaml");
 
 /// The names and contents of the files that belong in the policy directory. They are the same in every cluster.
@@ -21,7 +21,6 @@ pub const POLICIES: [(&str, &str); 2] = [
 
 /// The locations of one API server's files.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Settings {
     /// The file that [`create_encryption_config`] wrote.
     pub encryption_config: PathBuf,
@@ -31,21 +30,6 @@ pub struct Settings {
     pub audit_log: PathBuf,
     /// Whether the user passes `--anonymous-auth`. The API server refuses that beside a file with anonymous rules.
     pub has_anonymous_flag: bool,
-}
-
-impl Settings {
-    /// Returns the settings for a user who does not pass `--anonymous-auth`.
-    pub fn new(encryption_config: PathBuf, policy_dir: PathBuf, audit_log: PathBuf) -> Self {
-        Self { encryption_config, policy_dir, audit_log, has_anonymous_flag: false }
-    }
-
-    pub(crate) fn audit_policy(&self) -> PathBuf {
-        self.policy_dir.join(AUDIT_POLICY)
-    }
-
-    pub(crate) fn authentication_config(&self) -> Option<PathBuf> {
-        (!self.has_anonymous_flag).then(|| self.policy_dir.join(AUTHENTICATION))
-    }
 }
 
 /// Writes an EncryptionConfiguration with a new random key, readable only by its owner. Fails if the file exists.

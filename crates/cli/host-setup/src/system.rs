@@ -1,6 +1,7 @@
 //! Access to the host: programs, systemd units, the hostname and mounts.
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
@@ -121,6 +122,13 @@ pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
 pub fn mounts_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mounts = daemon::mount_table::read().context("failed to read the mount table")?.into_iter();
     Ok(mounts.map(|mount| mount.point).filter(|point| point.starts_with(directory) && point != directory).collect())
+}
+
+/// Prints a question to `out`, and reads the answer from standard input. Anything but yes, including its end, is no.
+pub fn confirm(mut out: impl Write, question: &str) -> anyhow::Result<bool> {
+    write!(out, "{question} [y/N]: ").and_then(|()| out.flush())?;
+    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
-use host_setup::table;
+use host_setup::{system, table};
 use serde_json::{Value, json};
 
 use crate::inventory::{Volume, VolumeHost};
@@ -66,11 +66,8 @@ impl Volumes {
             }
             Command::Remove { volume, force } => {
                 let path = host.removable(&volume)?.host_path;
-                if !force {
-                    eprint!("Delete {} and all of its data? [y/N]: ", path.display());
-                    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-                    ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "nothing was deleted");
-                }
+                let question = format!("Delete {} and all of its data?", path.display());
+                ensure!(force || system::confirm(std::io::stderr(), &question)?, "nothing was deleted");
                 host.remove(&volume)?;
                 Ok((
                     json!({"name": volume, "path": path, "result": "deleted"}),

@@ -37,7 +37,6 @@ pub struct VolumeHost {
 }
 
 /// A volume of the default StorageClass.
-#[non_exhaustive]
 pub struct Volume {
     pub(crate) record: Record,
     /// The directory on this host.

@@ -92,10 +92,8 @@ pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Resu
     if let Some(dns) = daemons::of(host).find(|daemon| daemon.name == "kube-dns" && host.cluster.dns.has_pods()) {
         // Hosts are upgraded one at a time, and each then has a new image.
         let revision = format!("{}/{}", host.name(), release::current().unwrap_or_default());
-        let mut pods = DnsPods::default();
-        (pods.args, pods.ipv6) = (dns.args(host)?, host.is_ipv6());
-        (pods.control_plane_only, pods.revision) = (true, revision);
-        pods.add_to(&mut objects);
+        DnsPods { args: dns.args(host)?, ipv6: host.is_ipv6(), control_plane_only: true, revision }
+            .add_to(&mut objects);
     }
     built_ins::apply(api, &objects, disabled)
 }
@@ -105,10 +103,9 @@ fn sync_ingress(api: &Api, host: &Host, keeps_image: bool) -> anyhow::Result<()>
     if host.cluster.ingress != Some(true) {
         return ingress::remove(api);
     }
-    let mut settings = ingress::Settings::default();
-    (settings.control_plane_only, settings.address) = (true, host.virtual_ip());
-    (settings.image, settings.keeps_image) = (host.cluster.ingress_image.clone(), keeps_image);
-    for warning in ingress::apply_with(api, paths::GATEWAY_API.as_ref(), &settings)? {
+    let image = host.cluster.ingress_image.clone();
+    let settings = ingress::Settings { control_plane_only: true, address: host.virtual_ip(), image, keeps_image };
+    for warning in ingress::apply(api, paths::GATEWAY_API.as_ref(), &settings)? {
         eprintln!("warning: {warning}");
     }
     Ok(())

@@ -25,17 +25,19 @@ use crate::{addons, daemons, paths};
 
 /// Returns the changes that the node needs, and the host with them.
 pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> {
-    let (servers, mut node) = (Shared::known().unwrap_or_default().servers, Node::default());
-    node.role = match host.is_control_plane {
-        true if servers.keys().eq([host.name()]) => Role::OnlyControlPlane,
-        true => Role::OneOfSeveralControlPlanes,
-        false => Role::Worker,
-    };
-    (node.name, node.addresses) = (host.name().to_owned(), host.addresses().collect());
-    node.api_endpoints =
-        [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect();
+    let servers = Shared::known().unwrap_or_default().servers;
     let others = servers.iter().filter(|(name, _)| *name != host.name());
-    node.reserved = others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect();
+    let node = Node {
+        name: host.name().to_owned(),
+        role: match host.is_control_plane {
+            true if servers.keys().eq([host.name()]) => Role::OnlyControlPlane,
+            true => Role::OneOfSeveralControlPlanes,
+            false => Role::Worker,
+        },
+        addresses: host.addresses().collect(),
+        api_endpoints: [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect(),
+        reserved: others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect(),
+    };
     let moves = decision::decide(&node, request, &interfaces::assigned()?, |former| interfaces::detect(&node, former))?;
     if moves.is_empty() {
         return Ok((moves, host.clone()));
@@ -47,7 +49,7 @@ pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> 
 
 /// Records which addresses the user specified, if the host is being set up.
 pub fn record_pinned(host: &Host) -> anyhow::Result<()> {
-    host.pinned_addresses.clone().map_or(Ok(()), |pinned| Record::new(pinned).save(paths::ADDRESSES))
+    host.pinned_addresses.clone().map_or(Ok(()), |pinned| Record { pinned, former: Vec::new() }.save(paths::ADDRESSES))
 }
 
 /// Returns the addresses that the last change replaced.
@@ -57,9 +59,7 @@ pub fn former() -> Vec<IpAddr> {
 
 /// Writes the addresses of `new` into the host's files.
 pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<()> {
-    let mut record = Record::new(pinned);
-    record.former = if moves.is_empty() { former() } else { moves.former() };
-    record.save(paths::ADDRESSES)?;
+    Record { pinned, former: if moves.is_empty() { former() } else { moves.former() } }.save(paths::ADDRESSES)?;
     if new.has_store() && !moves.is_empty() {
         members::begin(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
     }

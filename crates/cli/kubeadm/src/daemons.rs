@@ -196,8 +196,12 @@ fn apiserver(host: &Host) -> (Flags, &[Arg]) {
         Some(_) => Store::External { endpoints, files: [ca_file, cert_file, key_file] },
         None => Store::Own(endpoints),
     };
-    let mut security = security::Settings::new(ENCRYPTION.into(), CURRENT.into(), AUDIT_LOG.into());
-    security.has_anonymous_flag = host.api_flag("anonymous-auth").is_some();
+    let security = security::Settings {
+        encryption_config: ENCRYPTION.into(),
+        policy_dir: CURRENT.into(),
+        audit_log: AUDIT_LOG.into(),
+        has_anonymous_flag: host.api_flag("anonymous-auth").is_some(),
+    };
     (shared(host).apiserver(host.address().port(), store, Some(&security)), &host.cluster.api_server.extra_args)
 }
 

@@ -309,10 +309,14 @@ pub fn run(host: Host, args: Args) -> anyhow::Result<()> {
     let Args { kubeconfig, namespace, no_pods, timeout } = args;
     let given =
         kubeconfig.map(|path| Api::by(&path).with_context(|| format!("cannot use {}", path.display()))).transpose()?;
-    let socket = &host.local.node_registration.cri_socket;
-    let mut settings = probe::Settings::new(host.name(), socket, host.service_address(1));
-    (settings.namespace, settings.has_built_in_dns) = (namespace, !host.cluster.dns.is_off());
-    settings.dns_domain.clone_from(&host.cluster.networking.dns_domain);
+    let settings = probe::Settings {
+        namespace,
+        node: host.name().to_owned(),
+        cri_socket: host.local.node_registration.cri_socket.clone(),
+        dns_domain: host.cluster.networking.dns_domain.clone(),
+        api_service: host.service_address(1),
+        has_built_in_dns: !host.cluster.dns.is_off(),
+    };
 
     let has_proxies =
         !host.cluster.proxy.is_off() && host.proxy["healthzBindAddress"].as_str().is_none_or(str::is_empty);

@@ -20,8 +20,8 @@ mod doctor;
 mod explain;
 mod fence;
 mod firewall;
-mod fleet_host;
 mod health;
+mod host_traits;
 mod images;
 mod key_check;
 mod lease_move;
@@ -45,7 +45,6 @@ mod store_recovery;
 mod subnets;
 mod token;
 mod upgrade;
-mod version_host;
 mod virtual_ip;
 mod volumes;
 

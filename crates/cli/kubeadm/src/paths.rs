@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-pub const ETC: &str = host_setup::rest::KUBECONFIG_DIR;
+pub const ETC: &str = "/etc/kubernetes";
 pub const PKI: &str = "/etc/kubernetes/pki";
 pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";

@@ -120,12 +120,12 @@ impl Plan {
             (host.is_control_plane && cluster.dns.has_pods()).then_some(Step::LoadDnsImage),
             cluster.has_monitoring().then_some(Step::LoadMonitoringImage),
         ];
-        self.then(phase, steps.into_iter().flatten().map(|step| Step::Try(Box::new(step))))
+        self.then(phase, steps.into_iter().flatten().map(Step::best_effort))
     }
 
     /// Failures are warnings, because the kubelet can still pull the images.
     fn images(self, phase: &'static str) -> Self {
-        self.then(phase, [Step::ImportImages, Step::EnsureSandboxImage].map(|step| Step::Try(Box::new(step))))
+        self.then(phase, [Step::ImportImages, Step::EnsureSandboxImage].map(Step::best_effort))
     }
 
     fn node(self, host: &Host) -> Self {
@@ -152,7 +152,7 @@ impl Plan {
             .then("addon", [Step::Addons(true)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
-            .then("scheduled-backups", [Step::ScheduleBackups, Step::Try(Box::new(Step::FirstBackup))])
+            .then("scheduled-backups", [Step::ScheduleBackups, Step::FirstBackup.best_effort()])
             .then("kubelet-finalize", [])
             .then("show-join-command", [])
     }
@@ -193,7 +193,7 @@ impl Plan {
             .api("control-plane", host)
             .store("upload-config/fence", host, [Step::FenceOldCluster])
             .upload("upload-config", host, Step::InitCluster(true))
-            .then("upload-config", [Step::Try(Box::new(Step::DeleteLeaderLeases))])
+            .then("upload-config", [Step::DeleteLeaderLeases.best_effort()])
             .then("addon", [Step::Addons(false)])
             .then("kubelet-start/static-pods", [Step::RestoreManifests(backup.to_owned())])
             .node(host)
@@ -215,8 +215,8 @@ impl Plan {
     pub fn switch(host: &Host, to: &str, issues_certificates: bool) -> Self {
         // kube-certs starts even if it cannot issue the certificates that a new configuration needs.
         let issued = (host.is_control_plane && issues_certificates).then_some(Step::Certificates(None));
-        let plan = Self::default()
-            .then("switch", [Step::Link(CURRENT, to.to_owned()), Step::Try(Box::new(Step::UpdateFirewall))]);
+        let plan =
+            Self::default().then("switch", [Step::Link(CURRENT, to.to_owned()), Step::UpdateFirewall.best_effort()]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
         let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
@@ -241,13 +241,13 @@ impl Plan {
     /// The kube-podnet of `new` may be from a release that cannot remove the WireGuard routes.
     pub fn stop_encrypting(old: &Host, new: &Host) -> Self {
         let is_stopped = old.cluster.podnet.is_encrypted() && !new.cluster.podnet.is_encrypted();
-        Self::default().then("switch", is_stopped.then(|| Step::Try(Box::new(Step::RemoveWireguard))))
+        Self::default().then("switch", is_stopped.then(|| Step::RemoveWireguard.best_effort()))
     }
 
     /// Announced addresses stay on a host when its daemon stops, so that a restart does not interrupt Services.
     fn withdraw_pool(host: &Host) -> Option<Step> {
         let flags = host.cluster.address_pool().map(|arg| format!("--{}={}", arg.name, arg.value)).collect();
-        host.cluster.has_address_pool().then(|| Step::Try(Box::new(Step::WithdrawPool(flags))))
+        host.cluster.has_address_pool().then(|| Step::WithdrawPool(flags).best_effort())
     }
 
     pub fn take_back(host: &Host, left: &str) -> Self {
@@ -265,24 +265,23 @@ impl Plan {
     /// Plans a reset. A member that could not be removed from the store keeps its data, because the others may need its
     /// vote.
     pub fn reset(host: &Host, is_last: bool, store: Option<PathBuf>, keys: Option<PathBuf>) -> Self {
-        let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Backups are kept, because a restore begins with a reset.
         let [data @ .., releases] = crate::cleanup::DIRECTORIES;
         let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()
             .then("preflight", [])
-            .then("stop", [attempt(Step::Stop(fleet::UNITS.into()))])
+            .then("stop", [Step::Stop(fleet::UNITS.into()).best_effort()])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
-            .then("cleanup-node", [attempt(Step::StopBackups), Step::Stop(daemons::all())])
+            .then("cleanup-node", [Step::StopBackups.best_effort(), Step::Stop(daemons::all())])
             // Verifying the backup may need a KMS plugin that runs as a pod.
             .then("cleanup-node/save-store", store.map(Step::SaveStore))
-            .then("cleanup-node", [attempt(Step::RemovePods)].into_iter().chain(keys.map(Step::SaveKeys)))
-            .then("cleanup-node/move-backups", host.is_control_plane.then(|| attempt(Step::MoveBackups)))
-            .then("cleanup-node", [attempt(Step::CloseFirewall), attempt(Step::RemoveRules)])
-            .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([attempt(Step::UndoCniSetup)]))
-            .then("cleanup-node", [attempt(Step::RemoveRegistries)])
+            .then("cleanup-node", [Step::RemovePods.best_effort()].into_iter().chain(keys.map(Step::SaveKeys)))
+            .then("cleanup-node/move-backups", host.is_control_plane.then(|| Step::MoveBackups.best_effort()))
+            .then("cleanup-node", [Step::CloseFirewall.best_effort(), Step::RemoveRules.best_effort()])
+            .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([Step::UndoCniSetup.best_effort()]))
+            .then("cleanup-node", [Step::RemoveRegistries.best_effort()])
             .then("cleanup-node", remove)
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use host_setup::rest::{Api, KUBECONFIG_DIR, each};
+use host_setup::rest::{Api, each};
 use host_setup::{files, system};
 use host_volumes::ORPHANED;
 use local_volumes::moves::{INCOMING, MOVE};
@@ -12,7 +12,7 @@ use local_volumes::{DEFAULT_PARENT, limited};
 use serde_json::Value;
 
 use crate::config::Host;
-use crate::{shared, volumes};
+use crate::{paths, shared, volumes};
 
 const CLOUD_VOLUMES: [&str; 7] = [
     "awsElasticBlockStore",
@@ -63,7 +63,7 @@ pub fn check(previous: &Path, host: &Host, reverted: Option<&str>) -> anyhow::Re
     let generation = Generation::of(&system::run(&kubeadm, &["--version"])?, &system::run(&kubeadm, &["--help"])?);
     let mut obstacles = Vec::new();
     if generation < Generation::Later {
-        obstacles.extend(unsupported_keys(&Path::new(KUBECONFIG_DIR).join("pki")));
+        obstacles.extend(unsupported_keys(paths::PKI.as_ref()));
         eprintln!(
             "warning: the previous release ignores revocations and needs manual steps afterwards: see \"Rollback \
              steps by release\" in upgrade.md"

@@ -207,8 +207,13 @@ impl std::fmt::Display for Step {
 }
 
 impl Step {
+    /// Makes a failure of this step a warning.
+    pub fn best_effort(self) -> Self {
+        Self::Try(Box::new(self))
+    }
+
     pub fn run(&self, host: &Host, timeouts: &Timeouts) -> anyhow::Result<()> {
-        let patience = timeouts.api_call.unsigned_abs();
+        let (patience, socket) = (timeouts.api_call.unsigned_abs(), &host.local.node_registration.cri_socket);
         let asked = |work: &dyn Fn(&Api) -> anyhow::Result<()>| until(patience, || work(&host.api()?));
         // Phases can be skipped or run alone, so any of these steps can be the first that needs the link.
         if matches!(
@@ -305,7 +310,7 @@ impl Step {
             Self::VerifiedBackup(to) => backup::save_verified(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
             Self::RemoveNode(name) => removal::remove(host, name),
-            Self::RemovePods => runtime::remove_pods(&host.local.node_registration.cri_socket),
+            Self::RemovePods => runtime::remove_pods(socket),
             Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")).and(remove_kubelet_chains()),
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
@@ -314,17 +319,15 @@ impl Step {
             Self::UpdateFirewall => firewall::update(&firewall::needs(host)),
             Self::CloseFirewall => firewall::close(),
             Self::EnableForwarding => cni_setup::enable_forwarding(),
-            Self::UseCniDir(dir) => cni_setup::use_dir(&host.local.node_registration.cri_socket, dir),
+            Self::UseCniDir(dir) => cni_setup::use_dir(socket, dir),
             Self::UndoCniSetup => cni_setup::undo(),
             Self::UploadRegistries(settings) => asked(&|api| registries::cluster::upload(api, settings)),
             Self::ApplyRegistries => registries::cluster::apply_before_start(host, patience),
-            Self::RemoveRegistries => registries::node::remove(&host.local.node_registration.cri_socket),
-            Self::LoadDnsImage => images::load_dns(&host.local.node_registration.cri_socket),
-            Self::LoadMonitoringImage => {
-                images::load_pause(&host.local.node_registration.cri_socket, monitoring::IMAGE)
-            }
-            Self::ImportImages => images::import(&host.local.node_registration.cri_socket, paths::IMAGES.as_ref()),
-            Self::EnsureSandboxImage => images::ensure_sandbox(&host.local.node_registration.cri_socket),
+            Self::RemoveRegistries => registries::node::remove(socket),
+            Self::LoadDnsImage => images::load_dns(socket),
+            Self::LoadMonitoringImage => images::load_pause(socket, monitoring::IMAGE),
+            Self::ImportImages => images::import(socket, paths::IMAGES.as_ref()),
+            Self::EnsureSandboxImage => images::ensure_sandbox(socket),
             // A repeated `init` would find its own cluster there.
             Self::CheckVirtualIp if Host::installed()?.is_some() => Ok(()),
             Self::CheckVirtualIp => virtual_ip::check_unused(host),

@@ -7,7 +7,6 @@ use anyhow::{Context as _, ensure};
 use host_setup::system::RUNTIME;
 use host_setup::{certs, files};
 use ipnet::IpNet;
-use nix::sys::socket::SockaddrStorage;
 
 use crate::config::Host;
 use crate::daemons::VIRTUAL_IP_PORT;
@@ -66,14 +65,7 @@ pub fn run(host: &Host) -> anyhow::Result<()> {
 /// Checks that the virtual IP is in a subnet of the node's interface, since it is announced only on that link.
 pub fn check_subnet(host: &Host) -> anyhow::Result<()> {
     let Some(wanted) = host.virtual_ip().filter(|_| host.is_control_plane) else { return Ok(()) };
-    let ip = |address: SockaddrStorage| {
-        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-        v4.or(address.as_sockaddr_in6().map(|v6| v6.ip().into()))
-    };
-    let subnets = Vec::from_iter(nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
-        Some((entry.interface_name, IpNet::with_netmask(ip(entry.address?)?, ip(entry.netmask?)?).ok()?))
-    }));
-    let own = host.address().ip();
+    let (subnets, own) = (crate::node_addresses::of_interfaces()?, host.address().ip());
     let interface = subnets.iter().find(|(_, subnet)| subnet.addr() == own).map(|(name, _)| name);
     let fits = |subnet: &IpNet| subnet.network() < wanted && wanted < subnet.broadcast();
     ensure!(

@@ -4,7 +4,6 @@ use serde::Serialize;
 
 /// Whether a finding prevents switching the control plane and kube-proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[non_exhaustive]
 pub enum Severity {
     /// Must be fixed before switching.
     Blocker,
@@ -14,7 +13,6 @@ pub enum Severity {
 
 /// Something that would break, be lost or behave differently.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// Whether it prevents switching.
     pub severity: Severity,

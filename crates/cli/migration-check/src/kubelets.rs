@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use host_setup::rest::each;
-use host_setup::system::RUNTIME;
+use host_setup::system::{RUNTIME, in_parallel};
 use rustls::{ClientConfig, ClientConnection};
 use serde_json::Value;
 
@@ -26,14 +26,8 @@ pub fn check(nodes: &[Value], api_server: &Component) -> anyhow::Result<Vec<Find
     let _runtime = RUNTIME.enter();
     let tls = &Arc::new(daemon::tls::client_config(ca.as_ref(), None)?);
     let types = api_server.flag("--kubelet-preferred-address-types").unwrap_or(DEFAULT_ADDRESS_TYPES);
-    let mut findings = Vec::new();
-    for batch in nodes.chunks(MAX_CONNECTIONS) {
-        std::thread::scope(|scope| {
-            let threads = Vec::from_iter(batch.iter().map(|node| scope.spawn(move || check_node(node, types, tls))));
-            findings.extend(threads.into_iter().filter_map(|thread| thread.join().expect("the check does not panic")));
-        });
-    }
-    Ok(findings)
+    let check_all = |batch| in_parallel(batch, |node| check_node(node, types, tls));
+    Ok(nodes.chunks(MAX_CONNECTIONS).flat_map(check_all).flatten().collect())
 }
 
 fn check_node(node: &Value, types: &str, tls: &Arc<ClientConfig>) -> Option<Finding> {

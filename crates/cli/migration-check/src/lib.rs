@@ -32,11 +32,12 @@ pub fn check(kubeconfig: &Path, manifests: &Path, programs: &Path) -> anyhow::Re
     })?;
     let api = Api::by(kubeconfig)?;
     let mut nodes = Vec::new();
-    resources::for_each(&api, "/api/v1/nodes", |node| {
+    for node in api.list_paged("/api/v1/nodes") {
+        let node = &node?;
         let (addresses, ports) = (&node["status"]["addresses"], &node["status"]["daemonEndpoints"]);
         let status = json!({"addresses": addresses, "daemonEndpoints": ports});
         nodes.push(json!({"metadata": {"name": api::meta::name(node)}, "status": status}));
-    })?;
+    }
     let needed = match versions::needed(&api.get("/version")?) {
         Ok(version) => version,
         Err(finding) => return Ok(vec![finding]),

@@ -5,26 +5,10 @@ use std::collections::BTreeSet;
 use api::{meta, resources};
 use features::Features;
 use host_setup::rest::{Api, each};
-use serde_json::Value;
 
 use crate::finding::Finding;
 use crate::finding::Severity::{Blocker, Warning};
 use crate::objects;
-
-const PAGE: usize = 250;
-
-/// Calls `visit` for each object of a collection, reading one page at a time.
-pub fn for_each(api: &Api, path: &str, mut visit: impl FnMut(&Value)) -> anyhow::Result<()> {
-    let mut query = String::new();
-    loop {
-        let page = api.get(&format!("{path}?limit={PAGE}{query}"))?;
-        each(&page["items"]).for_each(&mut visit);
-        match meta::text(&page, "continue") {
-            "" => return Ok(()),
-            token => query = format!("&continue={token}"),
-        }
-    }
-}
 
 pub fn check(api: &Api, features: Features) -> anyhow::Result<Vec<Finding>> {
     let gated = [resources::gated(features), resources::gated_betas(features)].concat();
@@ -39,7 +23,9 @@ pub fn check(api: &Api, features: Features) -> anyhow::Result<Vec<Finding>> {
             let versions = Vec::from_iter(rows.iter().filter(|row| *row.group == *group && *row.plural == *plural));
             if let Some(row) = versions.iter().find(|row| *row.version == *version) {
                 if seen.insert(row.kind.to_string()) && objects::is_checked(row) {
-                    for_each(api, &path, |object| findings.extend(objects::check(features, row, object)))?;
+                    for object in api.list_paged(&path) {
+                        findings.extend(objects::check(features, row, &object?));
+                    }
                 }
             } else if versions.is_empty() && !api.list(&format!("{path}?limit=1"))?.is_empty() {
                 let problem = "the kind is not implemented; its objects would stay in etcd without being served";
@@ -59,11 +45,12 @@ pub fn check(api: &Api, features: Features) -> anyhow::Result<Vec<Finding>> {
 /// Returns the groups and versions that come from neither CRDs nor aggregated servers.
 fn built_in_versions(api: &Api) -> anyhow::Result<Vec<(String, String)>> {
     let mut versions = Vec::new();
-    for_each(api, "/apis/apiregistration.k8s.io/v1/apiservices", |service| {
+    for service in api.list_paged("/apis/apiregistration.k8s.io/v1/apiservices") {
+        let service = &service?;
         if meta::label(service, "kube-aggregator.kubernetes.io/automanaged") == Some("onstart") {
             let text = |field: &str| service["spec"][field].as_str().unwrap_or_default().to_owned();
             versions.push((text("group"), text("version")));
         }
-    })?;
+    }
     Ok(versions)
 }

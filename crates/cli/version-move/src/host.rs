@@ -10,7 +10,6 @@ use features::Version;
 use host_setup::rest::Api;
 use host_setup::system;
 
-use crate::objects::for_each;
 use crate::order::{self, Next, Peers};
 use crate::report::Report;
 use crate::settings::{Change, Settings};
@@ -45,9 +44,7 @@ fn list(hosts: &[String]) -> String {
 }
 
 fn kubelets(api: &Api) -> anyhow::Result<BTreeMap<String, String>> {
-    let mut all = BTreeMap::new();
-    for_each(api, "/api/v1/nodes", |node| all.extend([order::kubelet(node)]))?;
-    Ok(all)
+    api.list_paged("/api/v1/nodes").map(|node| Ok(order::kubelet(&node?))).collect()
 }
 
 fn observe(host: &dyn Host) -> anyhow::Result<Peers> {

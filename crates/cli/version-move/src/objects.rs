@@ -10,7 +10,6 @@ use crate::selinux::Sharing;
 use crate::settings::{self, Change};
 use crate::versions::KUBELET;
 
-const PAGE: usize = 250;
 const WEBHOOKS: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
 /// The kinds that the checks of single gates read, in the order that [`Sharing`] needs.
 const KINDS: [&str; 11] = [
@@ -65,22 +64,13 @@ impl Change {
             let root = if row.group.is_empty() { "api" } else { "apis" };
             let version =
                 if &*row.kind == "HorizontalPodAutoscaler" { "autoscaling/v2".into() } else { row.api_version() };
-            for_each(api, &format!("/{root}/{version}/{}", row.plural), |object| survey.visit(&row.kind, object))?;
+            let path = format!("/{root}/{version}/{}", row.plural);
+            // A collection that is not served has no objects.
+            if api.find(&format!("{path}?limit=1"))?.is_some() {
+                api.list_paged(&path).try_for_each(|object| object.map(|object| survey.visit(&row.kind, &object)))?;
+            }
         }
         Ok(survey.finish())
-    }
-}
-
-/// Calls `visit` for each object of a collection, one page at a time. A collection that is not served has none.
-pub fn for_each(api: &Api, path: &str, mut visit: impl FnMut(&Value)) -> anyhow::Result<()> {
-    let mut query = String::new();
-    loop {
-        let page = api.find(&format!("{path}?limit={PAGE}{query}"))?.unwrap_or_default();
-        each(&page["items"]).for_each(&mut visit);
-        match meta::text(&page, "continue") {
-            "" => return Ok(()),
-            token => query = format!("&continue={token}"),
-        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! What a move could break and what it would lose.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 
 use anyhow::ensure;
 use features::Version;
@@ -66,10 +65,8 @@ impl Report {
         if is_confirmed {
             return Ok(());
         }
-        eprint!("Move the cluster to Kubernetes {}? [y/N]: ", self.to);
-        std::io::stderr().flush()?;
-        let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-        let is_yes = matches!(&*answer.trim().to_lowercase(), "y" | "yes");
+        let is_yes =
+            host_setup::system::confirm(std::io::stderr(), &format!("Move the cluster to Kubernetes {}?", self.to))?;
         ensure!(is_yes, "the Kubernetes version was not changed: answer y, or add --yes");
         Ok(())
     }

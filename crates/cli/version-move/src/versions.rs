@@ -16,7 +16,6 @@ pub const DAEMONS: [&str; 5] = [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, "kube
 /// The versions of one host's daemons. They differ only on a control-plane node, during a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Versions {
     /// The API server's version. On a worker, it equals `others`.
     #[serde(with = "text")]
@@ -50,15 +49,10 @@ impl Versions {
         if daemon == API_SERVER { self.api_server } else { self.others }
     }
 
-    /// Returns [`Self::flag`] as an argument.
+    /// Returns a daemon's [`FLAG`] argument. At 1.36 there is none, because earlier releases refuse the flag.
     pub fn argument(self, daemon: &str) -> Option<String> {
-        self.flag(daemon).map(|value| format!("--{FLAG}={value}"))
-    }
-
-    /// Returns the value of a daemon's [`FLAG`]. At 1.36 there is none, because earlier releases refuse the flag.
-    pub fn flag(self, daemon: &str) -> Option<String> {
         let version = self.of(daemon);
-        (DAEMONS.contains(&daemon) && version != Version::default()).then(|| version.to_string())
+        (DAEMONS.contains(&daemon) && version != Version::default()).then(|| format!("--{FLAG}={version}"))
     }
 }
 
@@ -114,8 +108,11 @@ mod tests {
     #[test]
     fn only_daemons_at_a_later_version_get_the_flag() -> anyhow::Result<()> {
         let versions: Versions = serde_json::from_str(r#"{"apiServer": "1.37", "others": "1.36"}"#)?;
-        assert_eq!(DAEMONS.map(|daemon| versions.flag(daemon)), [Some("1.37".into()), None, None, None, None]);
-        assert_eq!(Versions::all(V1_37).flag("kube-store"), None);
+        assert_eq!(
+            DAEMONS.map(|daemon| versions.argument(daemon)),
+            [Some("--emulated-version=1.37".into()), None, None, None, None]
+        );
+        assert_eq!(Versions::all(V1_37).argument("kube-store"), None);
         assert_eq!(of_arguments(&["--emulated-version=1.36", "--emulated-version=kube=1.37"]), Some(V1_37));
         Ok(())
     }

@@ -88,7 +88,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             let options = up::Options { dir, bench, registry: !no_registry, root };
             up::run(&options, &flags)
         }
-        Command::Down { dir, wipe, grace } => coxswain::down::run_with(&dir, wipe, grace).map(drop),
+        Command::Down { dir, wipe, grace } => coxswain::down::run(&dir, wipe, grace).map(drop),
         Command::Flags { dir, check } => flag_reference::run(&coxswain::host::bin_dir()?, &dir, check),
         Command::Images { dir, root } => {
             let exe = std::env::current_exe()?;

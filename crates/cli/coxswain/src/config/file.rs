@@ -1,15 +1,13 @@
 //! Reads a configuration file, in Coxswain's format or in kind's.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
 use features::Version;
-use ipnet::Ipv4Net;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Config, Disable, Mount, NodeSettings, Port, Proxy, Registry, kind};
+use super::{BuiltIn, Config, NodeSettings, kind};
 use crate::switches::Requested;
 
 const API_VERSION: &str = "coxswain.io/v1alpha1";
@@ -28,31 +26,6 @@ pub struct File {
     pub ignored: Vec<String>,
 }
 
-/// Coxswain's format: the fields of [`Config`], which cannot grow, and later additions.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Native {
-    api_version: Option<String>,
-    kind: Option<String>,
-    nodes: Option<u8>,
-    store: Option<String>,
-    control_plane_only: Option<bool>,
-    hollow_nodes: Option<u16>,
-    node_subnet: Option<Ipv4Net>,
-    pod_subnet: Option<Ipv4Net>,
-    dual_stack: Option<bool>,
-    ports: Vec<Port>,
-    mounts: Vec<Mount>,
-    registries: BTreeMap<String, Registry>,
-    proxy: Proxy,
-    extra_args: BTreeMap<String, Vec<String>>,
-    disable: Vec<Disable>,
-    ingress: Option<bool>,
-    ingress_image: Option<String>,
-    kubeadm_security: Option<bool>,
-    kubernetes_version: Option<String>,
-}
-
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Header {
@@ -60,7 +33,8 @@ struct Header {
 }
 
 impl File {
-    /// Reads a file, or standard input for `-`, and warns about each setting that cannot be honored.
+    /// Reads a file, or standard input for `-`, and warns about each setting that cannot be honored. Relative paths
+    /// in it start at its directory, except in a kind config.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = super::read_text(if path == "-" && !path.exists() { "/dev/stdin".as_ref() } else { path })?;
         let file = Self::parse(&text, &std::path::absolute(path)?)
@@ -76,52 +50,36 @@ impl File {
         let file = if version.is_some_and(|version| version.starts_with("kind.")) {
             kind::translate(document(text)?.unwrap_or_default(), &std::env::current_dir()?, check_flag)?
         } else {
-            document::<Native>(text)?.unwrap_or_default().into_file(path)?
+            document::<Config>(text)?.unwrap_or_default().into_file(path)?
         };
         file.config.validate()?;
         Ok(file)
     }
 }
 
-impl Native {
+impl Config {
+    /// Resolves paths relative to `file`, and takes out the settings that `cluster.json` does not record.
     fn into_file(mut self, file: &Path) -> anyhow::Result<File> {
-        let is_known = self.api_version.is_none_or(|given| given == API_VERSION);
+        let is_known = self.api_version.take().is_none_or(|given| given == API_VERSION);
         ensure!(is_known, "apiVersion must be {API_VERSION} or {}", kind::API_VERSION);
-        ensure!(self.kind.is_none_or(|given| given == KIND), "kind must be {KIND}");
+        ensure!(self.kind.take().is_none_or(|given| given == KIND), "kind must be {KIND}");
         let sources = self.mounts.iter_mut().map(|mount| &mut mount.source);
         for path in sources.chain(self.registries.values_mut().filter_map(|registry| registry.ca_file.as_mut())) {
             *path = std::path::absolute(file.with_file_name(&*path))?;
         }
-        let no_proxy = Some(self.disable.contains(&Disable::Proxy));
-        let image = self.ingress_image.as_deref().map(host_setup::ingress::parse_image).transpose();
+        let no_proxy = Some(self.disable.remove(&BuiltIn::Proxy));
+        let image = self.ingress_image.take().as_deref().map(host_setup::ingress::parse_image).transpose();
         let ingress_image = image.map_err(|rule| anyhow!("ingressImage {rule}"))?;
-        let version = self.kubernetes_version.map(|version| version.parse::<Version>()).transpose();
+        let version = self.kubernetes_version.take().map(|version| version.parse::<Version>()).transpose();
         let switches = Requested {
             no_proxy,
             dns_pods: None,
-            ingress: Some(self.ingress == Some(true)),
+            ingress: Some(self.ingress.take() == Some(true)),
             ingress_image,
-            kubeadm_security: self.kubeadm_security,
+            kubeadm_security: self.kubeadm_security.take(),
             kubernetes_version: version.map_err(|error| anyhow!("kubernetesVersion: {error}"))?,
         };
-        let config = Config {
-            api_version: None,
-            kind: None,
-            nodes: self.nodes,
-            store: self.store,
-            control_plane_only: self.control_plane_only,
-            hollow_nodes: self.hollow_nodes,
-            node_subnet: self.node_subnet,
-            pod_subnet: self.pod_subnet,
-            dual_stack: self.dual_stack,
-            ports: self.ports,
-            mounts: self.mounts,
-            registries: self.registries,
-            proxy: self.proxy,
-            extra_args: self.extra_args,
-            disable: self.disable.into_iter().filter_map(Disable::built_in).collect(),
-        };
-        Ok(File { config, switches, ..File::default() })
+        Ok(File { config: self, switches, ..File::default() })
     }
 }
 

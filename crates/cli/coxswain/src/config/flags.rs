@@ -7,12 +7,11 @@ use features::Version;
 use host_setup::ingress::parse_image;
 use ipnet::Ipv4Net;
 
-use super::{Config, Disable, File, Mount, Port, Proxy};
+use super::{BuiltIn, Config, File, Mount, Port, Proxy};
 use crate::switches::Requested;
 
 /// The flags of `coxswain up`.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[non_exhaustive]
 pub struct UpArgs {
     /// Configuration file or kind config, or `-` for standard input. It replaces the cluster's saved settings; other
     /// flags override it [default: $COXSWAIN_CONFIG for a new cluster]
@@ -69,7 +68,7 @@ pub struct UpArgs {
     pub dual_stack: bool,
     /// Comma-separated built-ins to leave out, so that add-ons can replace them. Without a value, enables all again
     #[arg(long, value_name = "BUILT_INS", value_enum, value_delimiter = ',', num_args = 0..=1)]
-    pub disable: Option<Vec<Disable>>,
+    pub disable: Option<Vec<BuiltIn>>,
     /// Do not restart components that exit, until the next `up`
     #[arg(long)]
     pub no_restart: bool,
@@ -112,7 +111,7 @@ impl UpArgs {
     /// Returns the settings that are saved beside the cluster's record, and not in its [`Config`].
     pub(crate) fn switches(&self) -> Requested {
         Requested {
-            no_proxy: self.disable.as_ref().map(|list| list.contains(&Disable::Proxy)),
+            no_proxy: self.disable.as_ref().map(|list| list.contains(&BuiltIn::Proxy)),
             dns_pods: self.dns_pods,
             ingress: self.ingress,
             ingress_image: self.ingress_image.clone(),
@@ -134,7 +133,7 @@ impl UpArgs {
         config.proxy =
             Proxy { http: flags.http_proxy, https: flags.https_proxy, no_proxy: flags.no_proxy }.or(config.proxy);
         if let Some(disable) = flags.disable {
-            config.disable = disable.into_iter().filter_map(Disable::built_in).collect();
+            config.disable = disable.into_iter().filter(|it| *it != BuiltIn::Proxy).collect();
         }
         if !flags.port.is_empty() {
             config.ports = flags.port;
@@ -172,7 +171,6 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::config::BuiltIn;
 
     #[test]
     fn proxy_is_disabled_like_the_other_built_ins() -> anyhow::Result<()> {

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::Context as _;
 
-use crate::cluster::{APISERVER_PORT, Cluster};
+use crate::cluster::Cluster;
+use crate::ports::APISERVER_PORT;
 use crate::{container_nat, forward};
 
 /// Listens on the API server's standard port at each IPv4 address of the container.

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::cluster::{Cluster, FORMAT_VERSION, Store};
 use crate::config::BuiltIn;
-use crate::node_config::{self, Layout};
+use crate::node_config;
 use crate::ports::Ports;
 use crate::switches::Switches;
 
@@ -44,7 +44,7 @@ fn settings(cluster: &Cluster) -> anyhow::Result<Vec<(String, String)>> {
         all.push((unit.name, unit.args.iter().map(|arg| format!("{}\n", arg.as_bytes().escape_ascii())).collect()));
     }
     for node in cluster.nodes() {
-        node_config::write(cluster, &node, &Layout::standard())?;
+        node_config::write(cluster, &node)?;
         let config: serde_json::Value = daemon::config::yaml(&std::fs::read_to_string(node.dir.join("kubelet.yaml"))?)?;
         all.push((node.unit("kubelet.yaml"), format!("{config:#}\n")));
     }

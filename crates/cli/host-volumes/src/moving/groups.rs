@@ -6,7 +6,7 @@ use api::meta;
 use host_setup::rest::{Api, each};
 use serde_json::Value;
 
-use super::{objects, pods};
+use super::pods;
 
 /// The API path and resource of each kind of object that has a pod, and the pod's place in it.
 const SOURCES: [(&str, &str, &str); 4] = [
@@ -18,18 +18,16 @@ const SOURCES: [(&str, &str, &str); 4] = [
 
 /// Returns a PVC and those that pods use together with it, directly or through others. Stopped workloads count too.
 pub fn group_of(api: &Api, key: &str) -> anyhow::Result<BTreeSet<String>> {
-    let (namespace, mut existing, mut sets) = (key.split('/').next().unwrap_or_default(), Vec::new(), Vec::new());
-    objects::for_each(api, &format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims"), |claim| {
-        existing.push(meta::name(claim).to_owned());
-        Ok(())
-    })?;
+    let (namespace, mut sets) = (key.split('/').next().unwrap_or_default(), Vec::new());
+    let claims = api.list_paged(&format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims"));
+    let existing = claims.map(|claim| Ok(meta::name(&claim?).to_owned())).collect::<anyhow::Result<Vec<_>>>()?;
     for (prefix, resource, place) in SOURCES {
-        objects::for_each(api, &format!("/{prefix}/namespaces/{namespace}/{resource}"), |object| {
-            if !pods::is_finished(object) {
-                sets.extend(used_together(object, place, &existing).into_iter().filter(|set| set.len() > 1));
+        for object in api.list_paged(&format!("/{prefix}/namespaces/{namespace}/{resource}")) {
+            let object = object?;
+            if !pods::is_finished(&object) {
+                sets.extend(used_together(&object, place, &existing).into_iter().filter(|set| set.len() > 1));
             }
-            Ok(())
-        })?;
+        }
     }
     let mut group = BTreeSet::from([key.to_owned()]);
     let key = |name: &String| format!("{namespace}/{name}");

@@ -4,12 +4,11 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use host_setup::rest::{Api, each};
+use host_setup::rest::Api;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const PAGE: usize = 250;
 /// Short, because pods are paused during most waits.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -50,24 +49,8 @@ pub fn record(api: &Api, node: &str, volume: &str) -> anyhow::Result<()> {
     api.post(&path, &Value::Null).map(drop)
 }
 
-/// Visits the objects of a list, one page at a time.
-pub fn for_each(api: &Api, path: &str, mut visit: impl FnMut(&Value) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let mut token = String::new();
-    loop {
-        let encoded = String::from_iter(url::form_urlencoded::byte_serialize(token.as_bytes()));
-        let page = api.get(&format!("{path}?limit={PAGE}&continue={encoded}"))?;
-        each(&page["items"]).try_for_each(&mut visit)?;
-        token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
-        if token.is_empty() {
-            return Ok(());
-        }
-    }
-}
-
 pub fn list<T: DeserializeOwned>(api: &Api, path: &str) -> anyhow::Result<Vec<T>> {
-    let mut all = Vec::new();
-    for_each(api, path, |object| decode(object).map(|object| all.push(object)))?;
-    Ok(all)
+    api.list_paged(path).map(|object| decode(&object?)).collect()
 }
 
 /// Polls until `attempt` returns a value. Its errors end the wait.

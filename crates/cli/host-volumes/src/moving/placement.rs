@@ -61,13 +61,13 @@ fn sets_node_name(pod: &Value) -> bool {
 fn snapshot(api: &Api, nodes: &[Node], users: &[Value]) -> anyhow::Result<Snapshot> {
     let mut snapshot = Snapshot::default();
     nodes.iter().for_each(|node| snapshot.set_node(NodeInfo::new(node)));
-    objects::for_each(api, "/api/v1/pods", |pod| {
+    for pod in api.list_paged("/api/v1/pods") {
+        let pod = &pod?;
         let stays = !pods::is_finished(pod) && users.iter().all(|user| meta::uid(user) != meta::uid(pod));
         if let Some(node) = pods::node(pod).filter(|_| stays) {
             snapshot.add_pod(node, Arc::new(PodInfo::new(&decode(pod)?)));
         }
-        Ok(())
-    })?;
+    }
     for Namespace { metadata, .. } in objects::list(api, "/api/v1/namespaces")? {
         snapshot
             .namespaces_mut()

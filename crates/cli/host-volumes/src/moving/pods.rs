@@ -43,13 +43,10 @@ fn path(pod: &Value) -> String {
 
 /// Returns the unfinished pods that use any of these PVCs, which are in one namespace.
 pub fn users(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
-    let mut found = Vec::new();
-    let Some((namespace, _)) = keys.first().and_then(|key| key.split_once('/')) else { return Ok(found) };
-    objects::for_each(api, &format!("/api/v1/namespaces/{namespace}/pods"), |pod| {
-        found.extend((!is_finished(pod) && claims(pod).any(|key| keys.contains(&key))).then(|| pod.clone()));
-        Ok(())
-    })?;
-    Ok(found)
+    let Some((namespace, _)) = keys.first().and_then(|key| key.split_once('/')) else { return Ok(Vec::new()) };
+    let is_user = |pod: &Value| !is_finished(pod) && claims(pod).any(|key| keys.contains(&key));
+    let pods = api.list_paged(&format!("/api/v1/namespaces/{namespace}/pods"));
+    pods.filter(|pod| pod.as_ref().map_or(true, is_user)).collect()
 }
 
 /// Fails if stopping these pods would lose one, or would be refused.
@@ -65,7 +62,7 @@ pub fn check(api: &Api, options: &Options, pods: &[Value]) -> anyhow::Result<()>
     }
     let Some(first) = running.first().filter(|_| !options.disable_eviction) else { return Ok(()) };
     let budgets = format!("/apis/policy/v1/namespaces/{}/poddisruptionbudgets", meta::namespace(first));
-    objects::for_each(api, &budgets, |budget| check_budget(budget, &running))
+    api.list_paged(&budgets).try_for_each(|budget| check_budget(&budget?, &running))
 }
 
 /// Returns why a pod may not return after an eviction.

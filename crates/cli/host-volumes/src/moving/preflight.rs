@@ -267,9 +267,8 @@ fn check_quotas(api: &Api, members: &[Member]) -> anyhow::Result<()> {
         let old = (class_of(&member.claim), local_volumes::request(&member.claim).unwrap_or_default());
         [old, (&*member.state.class, member.bytes())]
     }));
-    objects::for_each(api, &format!("/api/v1/namespaces/{namespace}/resourcequotas"), |it| {
-        quota::check(it, &replacements)
-    })
+    let mut quotas = api.list_paged(&format!("/api/v1/namespaces/{namespace}/resourcequotas"));
+    quotas.try_for_each(|it| quota::check(&it?, &replacements))
 }
 
 /// Tries to create the new objects in a dry run. If admission refused the PVC later, its pods would stay paused.

@@ -9,7 +9,6 @@ use super::record::Record;
 
 /// The node's role, which determines whether its address can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// Other nodes read the address from the Node object.
     #[default]
@@ -22,7 +21,6 @@ pub enum Role {
 
 /// A node as it is configured.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Node {
     /// The name of the Node object.
     pub name: String,
@@ -38,7 +36,6 @@ pub struct Node {
 
 /// The source of a request to change the address.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Request<'a> {
     /// kube-certs, on its own. Only a worker's detected addresses are replaced, once the host no longer has them.
     Automatic(Option<&'a Record>),
@@ -144,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_worker_follows_only_an_address_that_was_detected_and_is_gone() {
-        let (worker, detected, pinned) = (node(Role::Worker, OLD), Record::default(), Record::new(ips(OLD)));
+        let (worker, detected, pinned) =
+            (node(Role::Worker, OLD), Record::default(), Record { pinned: ips(OLD), former: Vec::new() });
         check(&worker, Request::Automatic(Some(&detected)), NEW, Ok(MOVED));
         check(&worker, Request::Automatic(Some(&detected)), "", Err("no route"));
         check(&worker, Request::Automatic(Some(&pinned)), NEW, Err("is pinned"));
@@ -156,7 +154,8 @@ mod tests {
 
     #[test]
     fn each_ip_family_changes_by_itself() {
-        let (worker, record) = (node(Role::Worker, "192.0.2.1 fd00::1"), Record::new(ips(OLD)));
+        let (worker, record) =
+            (node(Role::Worker, "192.0.2.1 fd00::1"), Record { pinned: ips(OLD), former: Vec::new() });
         check(&worker, Request::Automatic(Some(&record)), "192.0.2.1 fd00::2", Ok("fd00::1 to fd00::2"));
         check(&worker, Request::Automatic(Some(&record)), "192.0.2.2 fd00::2", Err("is pinned"));
         check(&worker, Request::Command(&ips(NEW)), "192.0.2.1 192.0.2.2 fd00::1", Ok(MOVED));

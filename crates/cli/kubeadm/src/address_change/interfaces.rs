@@ -20,11 +20,7 @@ const CHECK_DELAY: Duration = Duration::from_secs(10);
 
 pub fn assigned() -> anyhow::Result<Vec<IpAddr>> {
     let all = nix::ifaddrs::getifaddrs().context("failed to list the host's addresses")?;
-    let addresses = all.filter_map(|entry| entry.address).filter_map(|address| {
-        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-        v4.or(address.as_sockaddr_in6().map(|v6| v6.ip().into()))
-    });
-    Ok(addresses.collect())
+    Ok(all.filter_map(|entry| crate::node_addresses::ip_of(entry.address?)).collect())
 }
 
 /// Finds the address that replaces `former`.

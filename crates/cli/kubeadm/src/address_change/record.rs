@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 /// How a node got its addresses. Nodes that an earlier release set up have no record.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Record {
     /// The addresses that the user specified. The node's other addresses were detected.
     pub pinned: Vec<IpAddr>,
@@ -19,11 +18,6 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns the record of a node whose addresses have not changed.
-    pub fn new(pinned: Vec<IpAddr>) -> Self {
-        Self { pinned, former: Vec::new() }
-    }
-
     /// Reads the record, if the file exists.
     pub fn load(path: impl AsRef<Path>) -> anyhow::Result<Option<Self>> {
         let path = path.as_ref();
@@ -44,7 +38,8 @@ mod tests {
     #[test]
     fn a_missing_or_damaged_record_does_not_mean_that_nothing_is_pinned() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
-        let (path, record) = (dir.path().join("addresses.json"), Record::new(vec!["192.0.2.1".parse()?]));
+        let (path, record) =
+            (dir.path().join("addresses.json"), Record { pinned: vec!["192.0.2.1".parse()?], former: Vec::new() });
         assert_eq!(Record::load(&path)?, None);
         record.save(&path)?;
         assert_eq!(Record::load(&path)?.as_ref(), Some(&record));

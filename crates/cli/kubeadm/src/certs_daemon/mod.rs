@@ -42,6 +42,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(2);
 const WATCH: &str = "?watch=true&timeoutSeconds=1800";
 
+#[derive(Default)]
 struct CertsDaemon {
     host: Host,
     expirations: Family<[(&'static str, String); 1], Gauge>,
@@ -58,15 +59,7 @@ struct CertsDaemon {
 /// Runs until the process is killed, which is safe because files are replaced atomically.
 pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
-    let certs_daemon = CertsDaemon {
-        host,
-        expirations: Family::default(),
-        last_backup: Family::default(),
-        expiry_warning: String::new(),
-        serving: serving::ServingAddresses::default(),
-        dns: Arc::default(),
-        handover: serde_json::Value::Null,
-    };
+    let certs_daemon = CertsDaemon { host, ..Default::default() };
     let health = Health::new();
     let help = "Expiration time of each certificate on this host, in seconds since the Unix epoch";
     health.metrics().register(|all| {
@@ -145,7 +138,7 @@ impl CertsDaemon {
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
             paths.push(named(SECRETS, sa_rotation::SECRET));
             paths.push(named(SECRETS, backup::handover::SECRET));
-            paths.extend(built_ins::all_watches());
+            paths.extend(built_ins::watches());
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
             let wake = wake.clone();

@@ -80,7 +80,7 @@ pub fn these(
 ) -> anyhow::Result<()> {
     let now = Timestamp::now();
     if host.is_control_plane {
-        let sign = certs::signer_with(&wanted.dirs, host.key_algorithm(), host.validity(), now);
+        let sign = certs::signer(&wanted.dirs, host.key_algorithm(), host.validity(), now);
         let Some(endpoint) = host.virtual_endpoint() else { return wanted.ensure(&sign, renew, now, written) };
         // kubectl cannot fail over by itself, so only the administrators' kubeconfigs name the virtual IP.
         let mut daemons = wanted.clone();

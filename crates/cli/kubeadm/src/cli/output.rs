@@ -1,7 +1,5 @@
 //! Output as a table, JSON or YAML.
 
-use std::io::Write as _;
-
 use jiff::SignedDuration;
 use serde_json::Value;
 
@@ -29,14 +27,6 @@ impl Output {
             Format::Yaml => print!("{}", Vec::from_iter(objects.iter().map(host_setup::yaml::render)).join("---\n")),
         }
     }
-}
-
-/// Asks a question on the terminal. Anything but yes, including the end of the input, is no.
-pub fn confirm(question: &str) -> anyhow::Result<bool> {
-    print!("{question} [y/N]: ");
-    std::io::stdout().flush()?;
-    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
 /// Formats a remaining time in its largest unit.

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::Args;
-use host_setup::files;
+use host_setup::{files, system};
 
-use super::{Steps, carry_out, output, phase, set};
+use super::{Steps, carry_out, phase, set};
 use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
@@ -142,6 +142,6 @@ fn has_backups(directory: &str) -> bool {
 fn confirm(loss: &str) -> anyhow::Result<()> {
     let question =
         format!("{loss} will be deleted. PersistentVolumes and backups are kept. Are you sure you want to proceed?");
-    ensure!(output::confirm(&question)?, "aborted reset operation");
+    ensure!(system::confirm(std::io::stdout(), &question)?, "aborted reset operation");
     Ok(())
 }

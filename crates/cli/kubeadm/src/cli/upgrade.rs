@@ -286,7 +286,7 @@ impl Apply {
         if let Some(report) = moving.as_ref().map(Move::check).transpose()?.flatten() {
             report.confirm(yes || force || options.force_upgrade || dry_run)?;
         }
-        let schedule = backup::schedule::was_never_offered(&new).then(|| Step::Try(Box::new(Step::ScheduleBackups)));
+        let schedule = backup::schedule::was_never_offered(&new).then(|| Step::ScheduleBackups.best_effort());
         let last = Plan::upgraded(&new, uploads).then("scheduled-backups", schedule).without(&after)?;
         Plan::prepare(now, Some(release), backup::place("upgrade"))
             .without(&before)?

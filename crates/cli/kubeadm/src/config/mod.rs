@@ -16,7 +16,7 @@ use anyhow::{Context, ensure};
 use gosyntax::duration::compat::signed as duration;
 use host_setup::certs::{Dirs, Wanted};
 use host_setup::files;
-use host_setup::rest::{Api, HostAccess};
+use host_setup::rest::Api;
 use host_setup::store_client::TlsFiles;
 use jiff::SignedDuration;
 use pki::Leaf;
@@ -219,19 +219,23 @@ impl Host {
 
     /// Connects to the API with this host's most privileged kubeconfig, without depending on the virtual IP.
     pub fn api(&self) -> anyhow::Result<Api> {
-        Api::own(&self.access())
+        let mut context = self.kubeconfig()?;
+        if self.virtual_endpoint().is_some() {
+            context.config.server = format!("https://{}", self.address()).parse()?;
+        }
+        Api::connect(context)
     }
 
     /// Like [`Host::api`], but connects only to `server`.
     pub fn api_at(&self, server: SocketAddr) -> anyhow::Result<Api> {
-        Api::at(&self.access(), server)
+        let mut context = self.kubeconfig()?;
+        (context.config.server, context.config.others) = (format!("https://{server}").parse()?, Vec::new());
+        Api::connect(context)
     }
 
-    fn access(&self) -> HostAccess {
-        let mut access = HostAccess::default();
-        access.is_control_plane = self.is_control_plane;
-        access.direct_server = self.virtual_endpoint().map(|_| self.address());
-        access
+    fn kubeconfig(&self) -> anyhow::Result<client::kubeconfig::Context> {
+        let file = if self.is_control_plane { "admin.conf" } else { "kubelet.conf" };
+        Ok(client::kubeconfig::Context::read(&paths::etc(file))?)
     }
 
     pub fn validity(&self) -> SignedDuration {

@@ -1,7 +1,5 @@
 //! The results of checks, and their output format. No IO.
 
-use std::fmt;
-
 /// A check that returns a text with this prefix did not run.
 const SKIPPED: &str = "skipped: ";
 /// The most names that [`names`] lists.
@@ -18,7 +16,8 @@ pub(super) enum Status {
 }
 
 /// One line of the report. A check can return it as its error, to choose its own status and fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Finding {
     pub(super) status: Status,
     pub(super) text: String,
@@ -86,14 +85,6 @@ impl Finding {
         if self.is_problem() { format!("{line}{:24}fix: {}\n", "", inspect::escape(fix)) } else { line }
     }
 }
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Finding {}
 
 /// Joins the first few names, and counts the others.
 pub(super) fn names(all: &[&str]) -> String {

@@ -38,7 +38,6 @@ const MIN_START: Duration = Duration::from_secs(5);
 
 /// Where the probe pods run, and what they should reach.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Settings {
     /// The namespace of the pods.
     pub namespace: String,
@@ -52,15 +51,6 @@ pub struct Settings {
     pub api_service: IpAddr,
     /// Whether the built-in DNS is enabled. If not, the cluster may have no DNS on purpose.
     pub has_built_in_dns: bool,
-}
-
-impl Settings {
-    /// Uses `kube-system`, and the defaults of a new cluster.
-    pub fn new(node: &str, cri_socket: &str, api_service: IpAddr) -> Self {
-        let (node, cri_socket) = (node.to_owned(), cri_socket.to_owned());
-        let (namespace, dns_domain) = ("kube-system".to_owned(), "cluster.local".to_owned());
-        Self { namespace, node, cri_socket, dns_domain, api_service, has_built_in_dns: true }
-    }
 }
 
 /// Returns the checks `PodCreate`, `PodStart`, `PodDNS`, `PodService` and `PodNetwork`, which end within `limit` from

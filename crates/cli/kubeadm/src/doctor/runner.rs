@@ -22,7 +22,6 @@ impl Check {
 
 /// Which findings are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Show {
     /// Every finding.
     All,

@@ -1,11 +1,8 @@
 //! Opens a node's ports in ufw and firewalld, keeps those rules up to date, and removes them. It enables no firewall.
 
-use std::net::IpAddr;
-
 use anyhow::Context as _;
 use host_setup::files;
 use ipnet::IpNet;
-use nix::sys::socket::SockaddrStorage;
 
 use super::rules::{Needs, Rule};
 use super::{firewalld, ufw};
@@ -36,7 +33,8 @@ pub fn update(needs: &Needs) -> anyhow::Result<()> {
     let Some(text) = files::read(NETWORKS.as_ref())? else { return Ok(()) };
     let given = text.split_whitespace().map(parse_network).collect::<Result<Vec<_>, _>>();
     let given = given.map_err(anyhow::Error::msg).with_context(|| format!("invalid network in {NETWORKS}"))?;
-    let nodes = needs.node_networks(&given, &own_networks()?);
+    let own = Vec::from_iter(crate::node_addresses::of_interfaces()?.into_iter().map(|(_, network)| network));
+    let nodes = needs.node_networks(&given, &own);
     let shown = Vec::from_iter(nodes.iter().map(IpNet::to_string)).join(", ");
     match &*set(&needs.rules(&nodes))?.join(" and ") {
         "" => println!("[firewall] neither ufw nor firewalld is installed"),
@@ -87,16 +85,6 @@ fn set(rules: &[Rule]) -> anyhow::Result<Vec<&'static str>> {
         names.push("firewalld");
     }
     Ok(names)
-}
-
-/// The host's addresses, with their prefix lengths.
-fn own_networks() -> anyhow::Result<Vec<IpNet>> {
-    let ip = |address: SockaddrStorage| {
-        let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-    };
-    let all = nix::ifaddrs::getifaddrs().context("failed to list the host's addresses")?;
-    Ok(all.filter_map(|one| IpNet::with_netmask(ip(one.address?)?, ip(one.netmask?)?).ok()).collect())
 }
 
 #[cfg(test)]

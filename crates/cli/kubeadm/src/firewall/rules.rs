@@ -7,7 +7,6 @@ use ipnet::IpNet;
 
 /// A port on which the node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Port {
     /// A TCP port.
     Tcp(u16),
@@ -17,7 +16,6 @@ pub enum Port {
 
 /// The addresses and ports that a node's firewall rules are derived from.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Needs {
     /// The node's addresses, one for each IP family.
     pub addresses: Vec<IpAddr>,

@@ -14,7 +14,6 @@ use crate::config::Host;
 
 /// The subcommands of `kubeadm registries`.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Registries {
     /// Replace the registry settings of all nodes; changed credentials restart containerd, but no container
     Apply {

@@ -30,7 +30,6 @@ const PUBLIC: &str = "pki/sa.pub";
 /// The Node annotation with the stage that a control-plane node has applied.
 const APPLIED: &str = "coxswain.io/service-account-key";
 const TIMEOUT: Duration = Duration::from_secs(180);
-const PAGE: usize = 500;
 
 fn encryption_key() -> anyhow::Result<String> {
     files::text(paths::etc("pki/front-proxy-ca.key"))
@@ -114,36 +113,23 @@ pub fn check_settled(host: &Host) -> anyhow::Result<()> {
     published(&host.api()?)?.map_or(Ok(()), |(rotation, _)| all_applied(host, &rotation))
 }
 
-/// Calls `visit` with the `NAMESPACE/NAME` and the object of each item of a list.
-fn for_each(api: &Api, resource: &str, selector: &str, mut visit: impl FnMut(String, &Value)) -> anyhow::Result<()> {
-    let mut next = String::new();
-    loop {
-        let page = api.get(&format!("/api/v1/{resource}?fieldSelector={selector}&limit={PAGE}&continue={next}"))?;
-        for item in each(&page["items"]) {
-            visit(
-                ["namespace", "name"].map(|field| item["metadata"][field].as_str().unwrap_or_default()).join("/"),
-                item,
-            );
-        }
-        page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
-        if next.is_empty() {
-            return Ok(());
-        }
-    }
-}
-
 fn check_old_key_is_unused(api: &Api, rotation: &Rotation) -> anyhow::Result<()> {
     let (mut users, mut last) = (Vec::new(), None);
-    for_each(api, "pods", "", |name, pod| last = last.take().max(rotation.renewed_by(pod).map(|time| (time, name))))?;
+    let key = |object: &Value| format!("{}/{}", api::meta::namespace(object), api::meta::name(object));
+    for pod in api.list_paged("/api/v1/pods") {
+        let pod = pod?;
+        last = last.max(rotation.renewed_by(&pod).map(|time| (time, key(&pod))));
+    }
     if let Some((time, name)) = last.filter(|(time, _)| *time > Timestamp::now()) {
         users.push(format!("pods such as {name} may use it until {time:.0}: wait, or recreate them"));
     }
-    for_each(api, "secrets", "type%3Dkubernetes.io%2Fservice-account-token", |name, secret| {
+    for secret in api.list_paged("/api/v1/secrets?fieldSelector=type%3Dkubernetes.io%2Fservice-account-token") {
+        let secret = secret?;
         let token = BASE64_STANDARD.decode(secret["data"]["token"].as_str().unwrap_or_default()).unwrap_or_default();
         if !token.is_empty() && !rotation.is_new_token(&String::from_utf8_lossy(&token)) {
-            users.push(format!("Secret {name} holds an old token: recreate it and update its users"));
+            users.push(format!("Secret {} holds an old token: recreate it and update its users", key(&secret)));
         }
-    })?;
+    }
     ensure!(users.is_empty(), "the old key is still in use (--force revokes it anyway):\n  {}", users.join("\n  "));
     Ok(())
 }

@@ -20,7 +20,6 @@ pub const FOREIGN: &str = "belongs to a different cluster, possibly after a rest
 
 /// A store in which some member does not work.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Unhealthy {
     /// The state of the quorum, and of each member that does not work.
     pub problem: String,

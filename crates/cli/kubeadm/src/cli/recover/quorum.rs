@@ -1,12 +1,12 @@
 //! `recover quorum`.
 
+use std::io::stdout;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use host_setup::system::systemctl;
+use host_setup::system::{confirm, systemctl};
 
-use crate::cli::output::confirm;
 use crate::config::Host;
 use crate::daemons::{self, KEEPER, VIRTUAL_IP};
 use crate::members::Members;
@@ -77,7 +77,7 @@ impl Quorum {
             quorum::describe(&lost),
             host.name()
         );
-        ensure!(self.force || self.dry_run || confirm("Force a quorum?")?, "aborted; nothing was changed");
+        ensure!(self.force || self.dry_run || confirm(stdout(), "Force a quorum?")?, "aborted; nothing was changed");
         Ok(lost)
     }
 }
@@ -98,12 +98,11 @@ fn prepare(host: &Host, rebuild: &Rebuild, epoch: &str, lost: &quorum::Members) 
 /// Starts the cluster with a new epoch, as a restore does, so that workers restart their daemons.
 fn restart(stopped: Vec<&'static str>, running: Vec<&'static str>, lost: Vec<String>) -> Plan {
     let (api, writers): (Vec<_>, Vec<_>) = stopped.into_iter().partition(|unit| API.contains(unit));
-    let attempt = |step| Step::Try(Box::new(step));
     Plan::default()
         .then("control-plane", [Step::Certificates(None), Step::Start(api), Step::AwaitApi])
         .then("upload-config", [Step::InitCluster(true), Step::Addons(false)])
         .then("restart", [Step::Start(writers)].into_iter().chain(running.into_iter().map(Step::Restart)))
-        .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(attempt))
+        .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(Step::best_effort))
         .then("restart", [Step::AwaitNode])
-        .then("scheduled-backups", [attempt(Step::FirstBackup)])
+        .then("scheduled-backups", [Step::FirstBackup.best_effort()])
 }

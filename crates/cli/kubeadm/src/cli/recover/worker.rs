@@ -57,7 +57,7 @@ impl Worker {
         let servers = [(UNNAMED.to_owned(), self.server)].into();
         let recorded =
             record_endpoint(&host).and_then(|()| Shared { servers, ..known.clone() }.after(&known).save_cache());
-        let steps = [Step::Try(Box::new(Step::Certificates(None))), Step::Start(vec![KEEPER])];
+        let steps = [Step::Certificates(None).best_effort(), Step::Start(vec![KEEPER])];
         Plan::default().then("recover", steps).run(&host, false).and(recorded)?;
         let is_synced = || {
             ensure!(!Shared::known()?.servers.contains_key(UNNAMED), "check `journalctl -u kube-certs`");

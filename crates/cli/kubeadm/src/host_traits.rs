@@ -1,4 +1,4 @@
-//! Connects the crate `version-move` to this host's configuration, credentials and units.
+//! Connects the crates `version-move` and `fleet` to this host's configuration, credentials and units.
 
 use std::net::SocketAddr;
 
@@ -6,10 +6,10 @@ use host_setup::rest::Api;
 use version_move::Settings;
 
 use crate::config::{Host, Servers};
-use crate::daemons;
 use crate::plan::Plan;
 use crate::shared::Shared;
 use crate::step::Step;
+use crate::{daemons, doctor};
 
 impl version_move::Host for Host {
     fn node_name(&self) -> &str {
@@ -34,5 +34,11 @@ impl version_move::Host for Host {
 
     fn restart(&self, daemons: &[&'static str]) -> anyhow::Result<()> {
         Plan::default().restart(daemons).then("restart", [Step::AwaitNode]).run(self, false)
+    }
+}
+
+impl fleet::Host for Host {
+    fn check_store(&self) -> anyhow::Result<()> {
+        if self.has_store() { doctor::store(self).map(drop) } else { Ok(()) }
     }
 }
