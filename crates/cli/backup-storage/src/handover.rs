@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use host_setup::files;
-use host_setup::system::until;
+use host_setup::system::retry;
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
 
@@ -76,8 +76,8 @@ impl<'a> Offer<'a> {
     }
 
     /// Sends the files to the first receiver that asks in time. Returns its name once it has them on its disk.
-    pub fn serve(self, patience: Duration) -> anyhow::Result<String> {
-        let mut stream = until(patience, || self.accept()).context("no node asked for them")?;
+    pub fn serve(self, timeout: Duration) -> anyhow::Result<String> {
+        let mut stream = retry(timeout, || self.accept()).context("no node asked for them")?;
         set_timeouts(&stream, IDLE_TIMEOUT)?;
         encryption::encrypt_with(&encryption::recipients(&[self.recipient])?, &mut stream, |plain| {
             let mut archive = tar::Builder::new(plain);

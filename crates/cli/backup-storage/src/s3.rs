@@ -74,16 +74,17 @@ impl Folder {
         // Without this header, a refusal would show as a connection reset during the upload.
         let request = request.header("expect", "100-continue");
         match successful(request.send(File::open(file)?)) {
-            Ok(_) => ensure!(self.holds(name, file)?, "{name} in S3 differs from the uploaded file"),
+            Ok(_) => ensure!(self.has_same_content(name, file)?, "{name} in S3 differs from the uploaded file"),
             // An earlier attempt stored the file, and a retention policy forbids overwriting it.
             Err(error)
-                if rejection(&error).is_some_and(Rejection::is_policy) && self.holds(name, file).unwrap_or(false) => {}
+                if rejection(&error).is_some_and(Rejection::is_policy)
+                    && self.has_same_content(name, file).unwrap_or(false) => {}
             Err(error) => return Err(error.context(format!("cannot upload {name} to S3"))),
         }
         Ok(())
     }
 
-    fn holds(&self, name: &str, file: &Path) -> anyhow::Result<bool> {
+    fn has_same_content(&self, name: &str, file: &Path) -> anyhow::Result<bool> {
         Ok(sha256(self.get(name)?)?.as_ref() == sha256(File::open(file)?)?.as_ref())
     }
 

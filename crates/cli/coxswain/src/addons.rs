@@ -109,9 +109,9 @@ pub fn watch(cluster: &Cluster, log: fn(&str)) {
         cluster.api().and_then(|api| built_ins::reconcile(&api)).context("failed to check for replaced built-ins")
     });
     if cluster.has(BuiltIn::Podnet) {
-        let mut routed = node_routes::Routed::default();
+        let mut routes = node_routes::NodeRoutes::default();
         follow(cluster, &[node_routes::WATCH.to_owned()], log, move |cluster| {
-            routed.sync(cluster).context("failed to update the routes to the nodes' pod CIDRs")
+            routes.sync(cluster).context("failed to update the routes to the nodes' pod CIDRs")
         });
         return;
     }

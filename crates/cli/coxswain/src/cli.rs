@@ -267,7 +267,7 @@ impl Cli {
                 };
                 let (found, warnings) = (warnings.is_some(), warnings.unwrap_or_default());
                 if let Some(config) = config.filter(|_| wipe) {
-                    up::undo(kubeconfig::remove(&config));
+                    up::warn_on_failure(kubeconfig::remove(&config));
                 }
                 let result = json!({"dir": dir, "stopped": found, "wiped": found && wipe, "warnings": warnings});
                 output.print(&result, "")?;

@@ -88,7 +88,6 @@ pub struct Cluster {
     pub dir: PathBuf,
 }
 
-/// One node of a local cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub name: String,
@@ -280,7 +279,6 @@ impl Cluster {
         self.free_ports.clone().unwrap_or_else(|| Ports::standard(self.store.members()))
     }
 
-    /// The URL of the API server.
     pub fn server(&self) -> String {
         format!("https://{}:{}", self.address(), self.ports().apiserver)
     }
@@ -324,19 +322,17 @@ impl Cluster {
         Ok(self.node(number))
     }
 
-    /// The directory of certificates and keys.
     pub fn pki(&self) -> PathBuf {
         self.dir.join("pki")
     }
 
-    /// The administrator's kubeconfig file.
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir.join("admin.conf")
     }
 
     /// A client of the API server with the administrator's permissions.
     pub fn api(&self) -> anyhow::Result<host_setup::rest::Api> {
-        host_setup::rest::Api::by(&self.dir.join("super-admin.conf"))
+        host_setup::rest::Api::from_file(&self.dir.join("super-admin.conf"))
     }
 
     /// The path inside nodes below which the default StorageClass creates volumes.
@@ -344,12 +340,10 @@ impl Cluster {
         self.volumes.clone().unwrap_or_else(|| self.dir.join("volumes"))
     }
 
-    /// The log file of a unit.
     pub fn log(&self, unit: &str) -> PathBuf {
         self.dir.join("log").join(format!("{unit}.log"))
     }
 
-    /// The PID file of a unit.
     pub fn pid_file(&self, unit: &str) -> PathBuf {
         self.dir.join("run").join(format!("{unit}.pid"))
     }
@@ -368,7 +362,7 @@ impl Cluster {
     }
 
     /// The names and addresses that the cluster's certificates must cover.
-    pub fn trust(&self) -> pki::layout::Cluster {
+    pub fn pki_layout(&self) -> pki::layout::Cluster {
         let nodes = self.nodes().into_iter();
         pki::layout::Cluster {
             name: "kubernetes".to_owned(),

@@ -1,6 +1,7 @@
-//! The results that containerd's CNI library keeps of every pod's network, in one directory of the host for all
-//! containerds on it. They go with the pod; those of pods that ran to the end of the cluster have to be found. A result
-//! names the pod's network namespace, and that lies below the cluster's directory.
+//! Removes a cluster's entries from the CNI result cache, which all containerds on a host share.
+//!
+//! containerd deletes an entry with its pod, so those of pods that ran until the cluster stopped remain. An entry names
+//! its pod's network namespace, whose path is below the cluster's directory.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -23,14 +24,14 @@ pub fn remove(results: &Path, owner: &Path) -> anyhow::Result<()> {
     for path in entries.flatten().map(|entry| entry.path()) {
         // Another cluster may delete its file concurrently.
         let Ok(text) = fs::read_to_string(&path) else { continue };
-        if is_of(&text, owner) {
+        if belongs_to(&text, owner) {
             fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
     }
     Ok(())
 }
 
-fn is_of(result: &str, owner: &Path) -> bool {
+fn belongs_to(result: &str, owner: &Path) -> bool {
     let cached: Value = serde_json::from_str(result).unwrap_or_default();
     // `sandbox` is the path of the network namespace. The host's ends of links have none.
     let mut namespaces = each(&cached["result"]["interfaces"]).filter_map(|interface| interface["sandbox"].as_str());
@@ -47,7 +48,7 @@ mod tests {
     }
 
     fn check(text: &str, expected: bool) {
-        assert_eq!(is_of(text, Path::new("/data/one")), expected, "{text}");
+        assert_eq!(belongs_to(text, Path::new("/data/one")), expected, "{text}");
     }
 
     #[test]

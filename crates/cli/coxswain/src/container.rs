@@ -39,7 +39,7 @@ pub fn run(selector: &Selector, mut args: UpArgs, grace: down::Grace) -> anyhow:
         let lock = existing.as_ref().map(lock_directory).transpose()?;
         let config = args.resolve(existing.as_ref().map(|cluster| cluster.settings.clone()))?;
         match &existing {
-            Some(existing) => keep_changes(&mut args, &config, existing),
+            Some(existing) => keep_later_changes(&mut args, &config, existing),
             None => args.node_subnet = config.node_subnet.or(Some(NODE_SUBNET)),
         }
         if config.control_plane_only != Some(true) && existing.as_ref().is_none_or(Cluster::has_nodes) {
@@ -75,7 +75,7 @@ fn lock_directory(cluster: &Cluster) -> anyhow::Result<File> {
 }
 
 /// A container restarts with its original arguments, which `up` would refuse after `node add` or `upgrade`.
-fn keep_changes(args: &mut UpArgs, config: &Config, existing: &Cluster) {
+fn keep_later_changes(args: &mut UpArgs, config: &Config, existing: &Cluster) {
     args.kubernetes_version = Some(existing.kubernetes_version());
     args.nodes = config.nodes.map(|wanted| wanted.max(existing.nodes().len().try_into().unwrap_or(wanted)));
     args.hollow_nodes = config.hollow_nodes.map(|wanted| wanted.max(existing.hollow_nodes));

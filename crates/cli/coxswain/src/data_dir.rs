@@ -61,7 +61,7 @@ pub fn check_path(dir: &Path, has_nodes: bool) -> anyhow::Result<()> {
 /// Every path in `dir` that a cluster may create.
 pub fn entries(dir: &Path) -> Vec<PathBuf> {
     let largest = Cluster { nodes: MAX_NODES, ..Cluster::default() };
-    let kubeconfigs = pki::layout::kubeconfigs(&largest.trust()).into_iter().map(|config| dir.join(config.file));
+    let kubeconfigs = pki::layout::kubeconfigs(&largest.pki_layout()).into_iter().map(|config| dir.join(config.file));
     kubeconfigs.chain(ENTRIES.map(|entry| dir.join(entry))).collect()
 }
 

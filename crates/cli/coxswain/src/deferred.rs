@@ -34,7 +34,7 @@ pub fn clear(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Runs `work`, which updates `what`. If admission refuses that, defers it and returns a warning.
-pub fn attempt(
+pub fn write_or_defer(
     cluster: &Cluster,
     what: &str,
     work: impl FnOnce(&Api) -> anyhow::Result<()>,

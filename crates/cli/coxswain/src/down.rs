@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cni_results, data_dir, network, shutdown, sweep, unit, units, volumes};
+use crate::{cleanup, cni_results, data_dir, network, shutdown, unit, units, volumes};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -94,7 +94,7 @@ fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::
 }
 
 fn has_pods(cluster: &Cluster) -> bool {
-    possible_nodes(cluster).iter().any(sweep::has_processes)
+    possible_nodes(cluster).iter().any(cleanup::has_processes)
 }
 
 /// Like [`stop`], but first gives any running pods their grace periods.
@@ -135,13 +135,13 @@ pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     stop_units(cluster, |name| !hosts_containers(name) && !is_store(name) && name != "kube-apiserver");
     stop_units(cluster, |name| name == "kube-apiserver");
     stop_units(cluster, is_store);
-    sweep::containers(&nodes)?;
+    cleanup::kill_containers(&nodes)?;
     stop_units(cluster, |name| name.ends_with(".containerd"));
     stop_units(cluster, |_| true);
-    sweep::daemons(cluster, STOP_DEADLINE)?;
+    cleanup::stop_stray_daemons(cluster, STOP_DEADLINE)?;
     if cluster.is_legacy() {
-        sweep::shims(cluster, &nodes);
-        sweep::containers(&nodes)?;
+        cleanup::kill_shims(cluster, &nodes);
+        cleanup::kill_containers(&nodes)?;
         host_setup::system::unmount_below(&cluster.dir.join("nodes"))?;
         cni_results::remove(Path::new(cni_results::DIRECTORY), &cluster.dir)?;
     }
@@ -153,8 +153,8 @@ pub(crate) fn release_host(cluster: &Cluster) -> anyhow::Result<()> {
     if !owns_host_resources(cluster) {
         return Ok(());
     }
-    sweep::cgroups(&possible_nodes(cluster))?;
-    sweep::remove_session_cgroup(cluster);
+    cleanup::remove_cgroups(&possible_nodes(cluster))?;
+    cleanup::remove_session_cgroup(cluster);
     network::remove(cluster)
 }
 
@@ -162,10 +162,10 @@ pub(crate) fn release_host(cluster: &Cluster) -> anyhow::Result<()> {
 pub(crate) fn stop_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let is_own = |name: &str| name.starts_with(&node.unit(""));
     stop_units(cluster, |name| is_own(name) && !hosts_containers(name));
-    sweep::containers(std::slice::from_ref(node))?;
+    cleanup::kill_containers(std::slice::from_ref(node))?;
     stop_units(cluster, |name| name == node.unit("containerd"));
     stop_units(cluster, is_own);
-    sweep::cgroups(std::slice::from_ref(node))?;
+    cleanup::remove_cgroups(std::slice::from_ref(node))?;
     network::remove_node(node)?;
     network::route_pod_subnet(cluster)
 }

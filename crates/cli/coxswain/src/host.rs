@@ -52,7 +52,6 @@ pub fn set_umask() {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
 }
 
-/// Whether the process runs as root.
 pub fn is_root() -> bool {
     Uid::effective().is_root()
 }

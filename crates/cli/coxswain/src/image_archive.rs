@@ -22,7 +22,7 @@ const MAX_FILES: usize = 100_000;
 const MAX_INDEX_DEPTH: u8 = 4;
 const CORRUPT: &str = "the image archive is corrupt or incomplete (create it again, for example with `docker save`)";
 
-/// The facts about one file of the archive.
+/// What verification needs to know of one file in the archive.
 #[derive(Default)]
 struct File {
     /// The digest of the content, unless the file is compressed or a link.
@@ -68,13 +68,13 @@ pub fn copy(input: &mut dyn Read, output: &mut dyn Write, tag: Option<&str>) -> 
 }
 
 /// Hashes and counts the bytes that are read through it.
-struct Hashing<R> {
+struct HashingReader<R> {
     inner: R,
     hash: Sha256,
     length: u64,
 }
 
-impl<R: Read> Read for Hashing<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let length = self.inner.read(buffer)?;
         self.hash.update(&buffer[..length]);
@@ -94,7 +94,7 @@ fn copy_files(input: &mut dyn Read, output: &mut tar::Builder<impl Write>) -> an
             output.append_link(&mut entry.header().clone(), &path, target)?;
             files.insert(path, File::default());
         } else if entry.header().entry_type().is_file() {
-            let (mut content, mut head) = (Hashing { inner: entry, hash: Sha256::new(), length: 0 }, Vec::new());
+            let (mut content, mut head) = (HashingReader { inner: entry, hash: Sha256::new(), length: 0 }, Vec::new());
             content.by_ref().take(512).read_to_end(&mut head)?;
             if matches!(head.trim_ascii_start(), [b'{' | b'[', ..]) && !head.contains(&0) {
                 json_bytes = json_bytes.saturating_add(size);

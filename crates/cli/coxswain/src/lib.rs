@@ -11,6 +11,7 @@
 mod addons;
 mod api_commands;
 pub mod catalog;
+pub mod cleanup;
 pub mod cli;
 pub mod cluster;
 pub mod cni_results;
@@ -57,7 +58,6 @@ mod status;
 pub mod steps;
 mod subnets;
 pub mod supervisor;
-pub mod sweep;
 mod switches;
 mod topology;
 pub mod unit;

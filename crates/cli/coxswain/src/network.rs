@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::config::BuiltIn;
 use crate::host::{lock_host, run};
 use crate::namespaces::NAMESPACES;
-use crate::subnets::Used;
+use crate::subnets::UsedNetwork;
 
 /// iproute2 mounts [`NAMESPACES`] on first use and never unmounts it. This file records that a cluster caused that.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
@@ -68,12 +68,12 @@ pub(crate) fn other_owner(cluster: &Cluster) -> anyhow::Result<Option<String>> {
 }
 
 /// The networks that the host routes to, other than through the cluster's own bridge.
-pub(crate) fn foreign_routes(cluster: &Cluster) -> anyhow::Result<Vec<Used>> {
+pub(crate) fn foreign_routes(cluster: &Cluster) -> anyhow::Result<Vec<UsedNetwork>> {
     let used = |route: &Value| {
         let (to, link) = (route["dst"].as_str()?, route["dev"].as_str()?);
         let net: Ipv4Net = to.parse().ok().or_else(|| Some(to.parse::<Ipv4Addr>().ok()?.into()))?;
         let by = format!("the host's route on {link}");
-        (link != cluster.bridge() && net.prefix_len() >= SHORTEST_PREFIX).then_some(Used { net, by })
+        (link != cluster.bridge() && net.prefix_len() >= SHORTEST_PREFIX).then_some(UsedNetwork { net, by })
     };
     Ok(ip_json("-4 route show table all")?.iter().filter_map(used).collect())
 }

@@ -10,14 +10,14 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::readiness;
 
-/// The watch request whose events call for [`Routed::sync`].
+/// The watch request whose events call for [`NodeRoutes::sync`].
 pub const WATCH: &str = "/api/v1/nodes?watch=true&timeoutSeconds=1800";
 
 /// The UID and the pod CIDRs of each Node when its routes were last added.
 #[derive(Default)]
-pub struct Routed(BTreeMap<String, [Value; 2]>);
+pub struct NodeRoutes(BTreeMap<String, [Value; 2]>);
 
-impl Routed {
+impl NodeRoutes {
     /// Adds the routes of each Node that is new or has other CIDRs.
     pub fn sync(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
         // Nodes may have been added since the supervisor started.

@@ -39,7 +39,7 @@ pub fn add(selector: &Selector) -> anyhow::Result<Node> {
     // A restored record may not list a node whose files are still there.
     let is_new = !node.dir.exists();
     crate::interrupt::catching(|| boot(&cluster, &node))
-        .inspect_err(|_| up::undo(undo_add(&mut cluster, &node, is_new)))?;
+        .inspect_err(|_| up::warn_on_failure(undo_add(&mut cluster, &node, is_new)))?;
     Ok(node)
 }
 

@@ -13,7 +13,6 @@ pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
-/// One entry of a layer.
 #[derive(Clone, Debug)]
 pub enum Entry {
     Dir { path: String, mode: u32 },
@@ -48,7 +47,7 @@ impl Store {
         Ok(Self { dir: dir.to_owned(), tags: BTreeMap::new() })
     }
 
-    /// Writes the image's blobs; its tag counts once `finish` is called.
+    /// Writes the image's blobs and archive. [`Self::finish`] adds its tag to the index.
     pub fn add(&mut self, image: &Image) -> anyhow::Result<()> {
         let mut layers = Vec::new();
         for entries in &image.layers {

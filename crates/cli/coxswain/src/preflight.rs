@@ -9,7 +9,7 @@ use anyhow::{bail, ensure};
 use crate::cluster::{Cluster, Store};
 use crate::config::{NodeSettings, Port, Protocol};
 use crate::ports::ADDON_PORTS;
-use crate::subnets::{self, Used};
+use crate::subnets::{self, UsedNetwork};
 use crate::{data_dir, forward, host, network, unit, units};
 
 /// The programs that nodes need, and their packages.
@@ -166,10 +166,12 @@ pub fn check_routes(cluster: &Cluster) -> anyhow::Result<()> {
     let routes = network::foreign_routes(cluster)?;
     for own in [cluster.subnet(), cluster.pod_cidr()] {
         match subnets::overlap(own, &routes) {
-            Some(Used { net, by }) if own.contains(net) => {
+            Some(UsedNetwork { net, by }) if own.contains(net) => {
                 bail!("the cluster's subnet {own} overlaps {net} ({by}); remove that network, or create a new cluster")
             }
-            Some(Used { net, by }) => eprintln!("warning: the cluster's subnet {own} hides part of {net} ({by})"),
+            Some(UsedNetwork { net, by }) => {
+                eprintln!("warning: the cluster's subnet {own} hides part of {net} ({by})")
+            }
             None => {}
         }
     }

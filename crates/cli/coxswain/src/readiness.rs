@@ -18,7 +18,7 @@ const QUERY: &[u8] =
     b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0\x0akubernetes\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
 
 /// Repeats a check until it succeeds. Fails as soon as any daemon exits, or with the last error after the deadline.
-fn until<T>(cluster: &Cluster, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+fn wait_until<T>(cluster: &Cluster, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         crate::interrupt::check()?;
@@ -37,9 +37,9 @@ fn until<T>(cluster: &Cluster, mut check: impl FnMut() -> anyhow::Result<T>) -> 
 /// Waits until pods can be created in the default namespace, and scheduled to every hollow node.
 pub fn controllers(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api()?;
-    until(cluster, || api.get("/api/v1/namespaces/default/serviceaccounts/default"))?;
+    wait_until(cluster, || api.get("/api/v1/namespaces/default/serviceaccounts/default"))?;
     (0..cluster.hollow_nodes)
-        .try_for_each(|index| until(cluster, || api.get(&format!("/api/v1/nodes/hollow-{index}")).map(drop)))
+        .try_for_each(|index| wait_until(cluster, || api.get(&format!("/api/v1/nodes/hollow-{index}")).map(drop)))
 }
 
 /// Waits until a node is Ready, and adds the host's route to its pods. Returns its pressure conditions.
@@ -69,9 +69,9 @@ pub fn node(
         );
         Ok(object)
     };
-    let as_kubelet = || Api::by(&cluster.dir.join(format!("kubelet-{name}.conf")));
+    let as_kubelet = || Api::from_file(&cluster.dir.join(format!("kubelet-{name}.conf")));
     let outcome =
-        until(cluster, || ready().map(Ok).or_else(|error| probe.poll(name, as_kubelet).map(Err).ok_or(error)))?;
+        wait_until(cluster, || ready().map(Ok).or_else(|error| probe.poll(name, as_kubelet).map(Err).ok_or(error)))?;
     let object = api.find(&format!("/api/v1/nodes/{name}"))?.unwrap_or_default();
     route_pods(cluster, node, &object)?;
     Ok(outcome.map(|object| pressures(&object)))
@@ -90,7 +90,7 @@ fn pressures(node: &Value) -> Vec<&'static str> {
 
 /// Waits until kube-dns answers at its own address.
 pub fn dns_server(cluster: &Cluster) -> anyhow::Result<()> {
-    until(cluster, || query(cluster.address()))
+    wait_until(cluster, || query(cluster.address()))
 }
 
 /// Waits until kube-dns answers, directly and through its Service from the first node.
@@ -101,7 +101,7 @@ pub fn dns(cluster: &Cluster) -> anyhow::Result<()> {
         return Ok(());
     }
     let node = cluster.nodes().into_iter().next().context("the cluster has no node")?;
-    until(cluster, || namespaces::in_network(&node.netns, || query(DNS_SERVICE_ADDRESS))).with_context(|| {
+    wait_until(cluster, || namespaces::in_network(&node.netns, || query(DNS_SERVICE_ADDRESS))).with_context(|| {
         format!(
             "{} cannot reach DNS; check that the host's firewall accepts traffic from {}",
             node.name,

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use crate::cluster::{Cluster, MAX_CLUSTERS};
 use crate::host::lock_host;
 use crate::network;
-use crate::subnets::{self, Used};
+use crate::subnets::{self, UsedNetwork};
 
 const DIR: &str = "/var/lib/coxswain-clusters";
 
@@ -53,13 +53,14 @@ impl Reservations {
         let mut used = Vec::new();
         for other in self.directories().iter().filter_map(|dir| Cluster::load(dir).ok()?) {
             used.extend(
-                [other.subnet(), other.pod_cidr()].map(|net| Used { net, by: format!("cluster {}", other.name) }),
+                [other.subnet(), other.pod_cidr()]
+                    .map(|net| UsedNetwork { net, by: format!("cluster {}", other.name) }),
             );
         }
         used.extend(network::foreign_routes(cluster)?);
         subnets::assign(cluster, used)?;
         cluster.ip_forward = network::original_forwarding()?;
-        self.retake(cluster)?;
+        self.reserve_existing(cluster)?;
         cluster.save()
     }
 
@@ -75,7 +76,7 @@ impl Reservations {
     }
 
     /// Reserves an existing cluster's index. Fails if another cluster has it, for example the original of a copy.
-    pub fn retake(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    pub fn reserve_existing(&self, cluster: &Cluster) -> anyhow::Result<()> {
         if self.take(cluster.index, &cluster.dir)? {
             return Ok(());
         }
@@ -84,7 +85,6 @@ impl Reservations {
         bail!("the cluster in {own} uses the same network as the one in {other}; stop that one, then move or delete it")
     }
 
-    /// Frees the cluster's index.
     pub fn release(&self, cluster: &Cluster) {
         let link = self.link(cluster.index);
         if fs::read_link(&link).is_ok_and(|target| target == cluster.dir || self.owner(cluster.index).is_none()) {
@@ -114,13 +114,13 @@ mod tests {
         assert!(reservations.take(0, &a.dir).expect("taken"));
         assert!(reservations.take(0, &a.dir).expect("its own already"));
         assert!(!reservations.take(0, &b.dir).expect("looked at"));
-        let refusal = reservations.retake(&b).expect_err("a has it").to_string();
+        let refusal = reservations.reserve_existing(&b).expect_err("a has it").to_string();
         assert!(refusal.contains(&a.dir.display().to_string()), "{refusal}");
         let moved = a.dir.with_file_name("moved");
         fs::rename(&a.dir, &moved).and_then(|()| symlink(&moved, &a.dir)).expect("moved and linked");
         assert!(reservations.take(0, &moved).expect("still its own"));
         fs::remove_dir_all(&moved).expect("wiped by hand");
-        reservations.retake(&b).expect("nobody has it");
+        reservations.reserve_existing(&b).expect("nobody has it");
         reservations.release(&b);
         assert!(!tmp.path().join("clusters").exists());
     }

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::{Cluster, Node};
 use crate::steps::Progress;
-use crate::{namespaces, sweep, unit, units};
+use crate::{cleanup, namespaces, unit, units};
 use plan::Phase;
 
 /// Stops every container on nodes whose kubelets have exited. `grace_seconds` replaces each pod's grace period.
@@ -27,7 +27,7 @@ pub fn stop_pods(
     grace_seconds: Option<u32>,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let mut nodes = Vec::from_iter(nodes.iter().filter(|node| sweep::has_processes(node)));
+    let mut nodes = Vec::from_iter(nodes.iter().filter(|node| cleanup::has_processes(node)));
     if nodes.is_empty() {
         return Ok(());
     }
@@ -53,7 +53,7 @@ pub fn stop_pods(
             })
         };
         in_parallel(nodes.iter().copied(), stop).into_iter().collect::<anyhow::Result<()>>()?;
-        nodes.retain(|node| sweep::has_processes(node));
+        nodes.retain(|node| cleanup::has_processes(node));
     }
     Ok(())
 }
@@ -98,7 +98,7 @@ fn ensure_runtime(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
 fn signal_processes(node: &Node, grace: Duration, progress: &Progress) -> anyhow::Result<()> {
     let (name, seconds) = (&node.name, grace.as_secs());
     progress.report(&format!("sending SIGTERM to the containers of {name} (up to {seconds} s)"));
-    if sweep::terminate(std::slice::from_ref(node), grace)? {
+    if cleanup::terminate(std::slice::from_ref(node), grace)? {
         progress.warn(format!("containers of {name} were killed after {seconds} s"));
     }
     Ok(())

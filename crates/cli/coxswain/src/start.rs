@@ -74,7 +74,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
     steps.step_with_progress("apply the add-ons", cluster, &[], |progress| {
         images::build_dns(cluster)?;
         deferred::clear(cluster)?;
-        match deferred::attempt(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))? {
+        match deferred::write_or_defer(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))? {
             Some(warning) => progress.warn(warning),
             None => addons::apply_extra(cluster, development.map(|development| development.addons))?,
         }
@@ -93,7 +93,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
 
 /// Creates the certificates and kubeconfigs that are missing, and renews those that are due.
 pub fn certificates(cluster: &Cluster) -> anyhow::Result<()> {
-    certs::ensure_all(&cluster.cert_dirs(), &cluster.trust(), Timestamp::now()).map(drop)
+    certs::ensure_all(&cluster.cert_dirs(), &cluster.pki_layout(), Timestamp::now()).map(drop)
 }
 
 fn names(units: &[Unit]) -> Vec<String> {
@@ -164,7 +164,7 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
                 }
             };
             let label = |api: &_| deferred::label_node(api, cluster, node);
-            if let Some(warning) = deferred::attempt(cluster, &format!("the labels of {name}"), label)? {
+            if let Some(warning) = deferred::write_or_defer(cluster, &format!("the labels of {name}"), label)? {
                 progress.warn(warning);
             }
             Ok(pressures)

@@ -78,7 +78,7 @@ impl Steps {
         let started = Instant::now();
         let progress = Progress { bar: bar.clone(), warnings: Mutex::default() };
         let work = || work(&progress);
-        let result = if self.plain { with_reminders(&format!("{prefix} ...  {name:<44}"), work) } else { work() };
+        let result = if self.plain { with_heartbeat(&format!("{prefix} ...  {name:<44}"), work) } else { work() };
         bar.finish_and_clear();
         let seconds = started.elapsed().as_secs_f64();
         match result {
@@ -100,7 +100,7 @@ impl Steps {
 }
 
 /// Prints the elapsed time at intervals while `work` runs, for output that is not a terminal.
-fn with_reminders<T>(line: &str, work: impl FnOnce() -> T) -> T {
+fn with_heartbeat<T>(line: &str, work: impl FnOnce() -> T) -> T {
     const INTERVAL: Duration = Duration::from_secs(10);
     std::thread::scope(|scope| {
         let (started, (_working, done)) = (Instant::now(), mpsc::channel::<()>());

@@ -9,26 +9,26 @@ use crate::cluster::{Cluster, SERVICE_CIDR};
 
 /// A network that is in use.
 #[derive(Clone, Debug)]
-pub struct Used {
+pub struct UsedNetwork {
     pub net: Ipv4Net,
     /// The user of the network, for messages.
     pub by: String,
 }
 
 /// Finds a network in use that shares addresses with `net`.
-pub fn overlap(net: Ipv4Net, used: &[Used]) -> Option<&Used> {
+pub fn overlap(net: Ipv4Net, used: &[UsedNetwork]) -> Option<&UsedNetwork> {
     used.iter().find(|other| other.net.contains(&net) || net.contains(&other.net))
 }
 
 /// Sets the subnets of a new cluster. Subnets that the user chose are checked, and never replaced.
-pub fn assign(cluster: &mut Cluster, mut used: Vec<Used>) -> anyhow::Result<()> {
-    used.push(Used { net: SERVICE_CIDR.parse()?, by: "the Service network".to_owned() });
+pub fn assign(cluster: &mut Cluster, mut used: Vec<UsedNetwork>) -> anyhow::Result<()> {
+    used.push(UsedNetwork { net: SERVICE_CIDR.parse()?, by: "the Service network".to_owned() });
     let net = |a: u8, b: u8, c: u8, length: u8| Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, 0), length);
     let nodes = (cluster.index..64).map(|n| net(172, 30, n, 24));
     let nodes = nodes.chain((160..224).map(|n| net(192, 168, n, 24))).chain((0..64).map(|n| net(198, 19, n, 24)));
     let pods = (cluster.index..64).map(|n| net(10, 244 - n, 0, 16)).chain((64..128).map(|n| net(100, n, 0, 16)));
     let node_subnet = choose("node", cluster.node_subnet, nodes, &used)?;
-    used.push(Used { net: node_subnet, by: "the node subnet".to_owned() });
+    used.push(UsedNetwork { net: node_subnet, by: "the node subnet".to_owned() });
     cluster.pod_subnet = Some(choose("pod", cluster.pod_subnet, pods, &used)?);
     cluster.node_subnet = Some(node_subnet);
     Ok(())
@@ -38,13 +38,13 @@ fn choose(
     name: &str,
     given: Option<Ipv4Net>,
     mut candidates: impl Iterator<Item = Ipv4Net>,
-    used: &[Used],
+    used: &[UsedNetwork],
 ) -> anyhow::Result<Ipv4Net> {
     let Some(given) = given else {
         let free = candidates.find(|net| overlap(*net, used).is_none());
         return free.with_context(|| format!("every default {name} subnet is in use; pass a free --{name}-subnet"));
     };
-    if let Some(Used { net, by }) = overlap(given, used) {
+    if let Some(UsedNetwork { net, by }) = overlap(given, used) {
         bail!("the {name} subnet {given} overlaps {net} ({by}); choose another --{name}-subnet, or omit it");
     }
     Ok(given)
@@ -56,7 +56,8 @@ mod tests {
 
     fn assigned(node_subnet: &str, routes: &[&str]) -> String {
         let mut cluster = Cluster { node_subnet: node_subnet.parse().ok(), ..Cluster::default() };
-        let used = routes.iter().map(|net| Used { net: net.parse().expect("valid"), by: "a route".into() }).collect();
+        let used =
+            routes.iter().map(|net| UsedNetwork { net: net.parse().expect("valid"), by: "a route".into() }).collect();
         assign(&mut cluster, used)
             .map_or_else(|e| e.to_string(), |()| format!("{} {}", cluster.subnet(), cluster.pod_cidr()))
     }

@@ -21,7 +21,6 @@ use crate::node_layout::READY;
 use crate::process::{self, reap, signal, start_time};
 use crate::{namespaces, node_cgroup, node_programs};
 
-/// The supervisor's unit name.
 pub(crate) const SUPERVISOR: &str = "supervisor";
 /// The interval at which commands check a condition that they wait for.
 pub const POLL: Duration = Duration::from_millis(10);
@@ -32,7 +31,7 @@ pub const LOG_TAIL: usize = 15;
 
 /// The namespaces that a unit runs in.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub enum Namespaces {
     Host,
     /// A named network namespace, with the host's filesystem.
     Network(String),
@@ -50,16 +49,15 @@ pub struct Unit {
     pub program: PathBuf,
     pub args: Vec<OsString>,
     pub env: Vec<(String, String)>,
-    pub place: Place,
+    pub namespaces: Namespaces,
 }
 
 impl Unit {
     /// A unit on the host, without arguments.
     pub fn new(name: impl Into<String>, program: PathBuf) -> Self {
-        Self { name: name.into(), program, args: Vec::new(), env: Vec::new(), place: Place::Host }
+        Self { name: name.into(), program, args: Vec::new(), env: Vec::new(), namespaces: Namespaces::Host }
     }
 
-    /// Appends an argument.
     #[must_use]
     pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
         self.args.push(arg.into());
@@ -74,17 +72,15 @@ impl Unit {
         self.arg(arg)
     }
 
-    /// Appends a list of flags.
     #[must_use]
     pub(crate) fn flags(mut self, flags: Flags) -> Self {
         self.args.extend(flags.args());
         self
     }
 
-    /// Sets the namespaces to run in.
     #[must_use]
-    pub fn at(self, place: Place) -> Self {
-        Self { place, ..self }
+    pub fn in_namespaces(self, namespaces: Namespaces) -> Self {
+        Self { namespaces, ..self }
     }
 
     /// Starts the daemon unless it is running. Returns true if it was started.
@@ -93,18 +89,18 @@ impl Unit {
             return Ok(false);
         }
         let pid = self.spawn(cluster).with_context(|| format!("failed to start {}", self.program.display()))?;
-        let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), stamp(cluster));
+        let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), boot_stamp(cluster));
         // No fsync: the file means nothing after a reboot.
         let (file, draft) = (cluster.pid_file(&self.name), cluster.pid_file(&self.name).with_extension("new"));
         let written = fs::write(&draft, record).and_then(|()| fs::rename(&draft, &file));
         written
             .inspect_err(|_| signal(pid, Signal::SIGKILL))
             .with_context(|| format!("failed to write {}", file.display()))?;
-        if matches!(self.place, Place::NodeInit(_)) {
+        if matches!(self.namespaces, Namespaces::NodeInit(_)) {
             self.wait(cluster, START_DEADLINE, || has_root(pid))?;
         }
         if !node_cgroup::contains(pid) {
-            crate::sweep::leave_session(cluster, pid);
+            crate::cleanup::leave_session(cluster, pid);
         }
         Ok(true)
     }
@@ -126,16 +122,16 @@ impl Unit {
         unsafe {
             command.pre_exec(|| Ok(setsid().map(drop)?));
         }
-        let child = match &self.place {
-            Place::Host => command.spawn()?,
-            Place::Network(netns) => namespaces::in_network(netns, || Ok(command.spawn()?))?,
-            Place::NodeInit(node) => {
+        let child = match &self.namespaces {
+            Namespaces::Host => command.spawn()?,
+            Namespaces::Network(netns) => namespaces::in_network(netns, || Ok(command.spawn()?))?,
+            Namespaces::NodeInit(node) => {
                 // After a crash, the node's v2 cgroup still delegates controllers, so init could not enter it.
-                crate::sweep::cgroups(std::slice::from_ref(node))?;
+                crate::cleanup::remove_cgroups(std::slice::from_ref(node))?;
                 node_cgroup::delegate_controllers()?;
                 namespaces::spawn_init(&node.netns, &mut command)?
             }
-            Place::Node(node) => {
+            Namespaces::Node(node) => {
                 node_programs::set_environment(node, &mut command);
                 return namespaces::daemonize_inside(init_pid(cluster, node)?, command);
             }
@@ -165,7 +161,7 @@ impl Unit {
 }
 
 /// Identifies the boot and the directory, so that PID files are ignored after a reboot and in a copy of the cluster.
-fn stamp(cluster: &Cluster) -> String {
+fn boot_stamp(cluster: &Cluster) -> String {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     format!("{}:{}", boot.trim(), cluster.dir.join("run").metadata().map_or(0, |dir| dir.ino()))
 }
@@ -177,7 +173,7 @@ pub fn running(cluster: &Cluster, unit: &str) -> Option<i32> {
     let (pid, start): (i32, &str) = (fields.next()?.parse().ok()?, fields.next()?);
     reap(pid);
     // Format version 1 has no stamp.
-    let is_current = fields.next().is_none_or(|recorded| recorded == stamp(cluster));
+    let is_current = fields.next().is_none_or(|recorded| recorded == boot_stamp(cluster));
     (is_current && start_time(pid).as_deref() == Some(start)).then_some(pid)
 }
 
@@ -202,7 +198,7 @@ pub fn crashed(cluster: &Cluster) -> Vec<String> {
     recorded(cluster).into_iter().filter(|unit| running(cluster, unit).is_none()).collect()
 }
 
-/// Whether a unit, and not somebody else on the host, listens on a TCP port.
+/// Whether a unit, and not another process on the host, listens on a TCP port.
 pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
     listeners(cluster, unit, Protocol::Tcp, port) > 0
 }

@@ -13,7 +13,7 @@ use crate::config::BuiltIn;
 use crate::host::which;
 use crate::node_config::Layout;
 use crate::node_programs::runtime_dir;
-use crate::unit::{Place, SUPERVISOR, Unit};
+use crate::unit::{Namespaces, SUPERVISOR, Unit};
 use crate::{forward, security};
 
 const PRIVATE_NETWORKS: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7";
@@ -32,7 +32,7 @@ fn no_proxy(cluster: &Cluster) -> String {
 }
 
 fn node_unit(cluster: &Cluster, node: &Node, name: &str) -> Unit {
-    Unit::new(node.unit(name), cluster.bin.join(name)).at(Place::Node(node.clone()))
+    Unit::new(node.unit(name), cluster.bin.join(name)).in_namespaces(Namespaces::Node(node.clone()))
 }
 
 /// Adds the cluster's Kubernetes version. Version 1.36 is the daemons' default, and needs no flag.
@@ -75,13 +75,12 @@ pub fn addons(cluster: &Cluster) -> Vec<Unit> {
 /// The units of a node that must run before its kubelet, in start order.
 pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let init = own_unit(cluster, &node.unit("init"), "internal-init").arg(&node.name);
-    let mut all = vec![init.at(Place::NodeInit(node.clone())), containerd(cluster, node)];
+    let mut all = vec![init.in_namespaces(Namespaces::NodeInit(node.clone())), containerd(cluster, node)];
     all.extend(forward::is_needed(cluster, node).then(|| forwarder(cluster, node)));
     all.extend(cluster.test_registry.then(|| registry(cluster, node)));
     all
 }
 
-/// The port forwarder of a node.
 pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
     own_unit(cluster, &node.unit("port-forward"), "internal-forward").arg(&node.name)
 }
@@ -97,7 +96,6 @@ pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     all
 }
 
-/// The members of the store.
 pub fn stores(cluster: &Cluster) -> Vec<Unit> {
     let ports = cluster.ports().store;
     (0..ports.len()).map(|member| store(cluster, member, &ports)).collect()
@@ -152,7 +150,7 @@ pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
     let own = runtime_dir(node).map(|dir| dir.join("containerd"));
     let program = own.or_else(|| which("containerd")).unwrap_or_else(|| "/usr/bin/containerd".into());
     let unit = Unit::new(node.unit("containerd"), program).arg("--config").arg(node.dir.join("containerd/config.toml"));
-    Unit { env: proxy_variables(cluster), ..unit.at(Place::Node(node.clone())) }
+    Unit { env: proxy_variables(cluster), ..unit.in_namespaces(Namespaces::Node(node.clone())) }
 }
 
 /// The proxy variables for image pulls. The cluster's own networks bypass the proxy.
@@ -199,5 +197,5 @@ pub fn registry(cluster: &Cluster, node: &Node) -> Unit {
         .arg("registry")
         .flag("dir", cluster.dir.join("images/oci"))
         .flag("listen", REGISTRY)
-        .at(Place::Network(node.netns.clone()))
+        .in_namespaces(Namespaces::Network(node.netns.clone()))
 }

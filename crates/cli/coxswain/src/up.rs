@@ -210,7 +210,7 @@ fn create(
         .and_then(|()| if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) });
     let was_allocated = allocated.is_ok();
     let Err(error) = allocated.and_then(|()| cold_start(cluster, extras, development)) else { return Ok(lock) };
-    undo(if was_allocated { down::stop(cluster) } else { Ok(()) }.and_then(|()| down::delete(cluster)));
+    warn_on_failure(if was_allocated { down::stop(cluster) } else { Ok(()) }.and_then(|()| down::delete(cluster)));
     for dir in created {
         let _ = std::fs::remove_dir(dir);
     }
@@ -233,7 +233,7 @@ fn resume(
                 path.display()
             );
         }
-        Reservations::default().retake(cluster)?;
+        Reservations::default().reserve_existing(cluster)?;
     }
     let (is_running, name, saved) = (unit::any_running(previous), &previous.name, Extras::load(&cluster.dir)?);
     if is_running {
@@ -256,7 +256,7 @@ fn resume(
     }
     cold_start(cluster, extras, development).inspect_err(|_| {
         cluster.settings = previous.settings.clone();
-        undo(cluster.save().and(saved.save(&cluster.dir)).and(down::stop_gracefully(cluster)));
+        warn_on_failure(cluster.save().and(saved.save(&cluster.dir)).and(down::stop_gracefully(cluster)));
     })
 }
 
@@ -291,19 +291,25 @@ fn change_running(
     }
     let had_ingress = previous.has_ingress();
     extras.save(&cluster.dir)?;
-    let changed = match complete(cluster, &previous, development) {
+    let changed = match start_missing(cluster, &previous, development) {
         Ok(false) if had_ingress || extras.switches.ingress => {
-            let warning = deferred::attempt(cluster, "Traefik", |api| addons::ingress(api, cluster));
+            let warning = deferred::write_or_defer(cluster, "Traefik", |api| addons::ingress(api, cluster));
             warning.map(|warning| warning.iter().for_each(|warning| eprintln!("warning: {warning}")))
         }
         completed => completed.map(drop),
     };
     // A refused --ingress must not fail the next start too.
-    changed.inspect_err(|_| undo(Switches { ingress: had_ingress, ..extras.switches.clone() }.save(&cluster.dir)))
+    changed.inspect_err(|_| {
+        warn_on_failure(Switches { ingress: had_ingress, ..extras.switches.clone() }.save(&cluster.dir))
+    })
 }
 
 /// Starts whatever is missing from a running cluster. Returns false if nothing was.
-fn complete(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<bool> {
+fn start_missing(
+    cluster: &mut Cluster,
+    previous: &Cluster,
+    development: Option<&Development<'_>>,
+) -> anyhow::Result<bool> {
     let is_up = |name: &str| unit::running(previous, name).is_some();
     if cluster == previous && units::all(cluster).iter().all(|unit| is_up(&unit.name)) && start::has_finished(cluster) {
         eprintln!("Cluster {} is running in {}.", cluster.name, cluster.dir.display());
@@ -332,8 +338,8 @@ fn cold_start(cluster: &mut Cluster, extras: &Extras, development: Option<&Devel
     start::cluster(cluster, development)
 }
 
-/// Reports a failed rollback without hiding the error that caused it.
-pub(crate) fn undo(result: anyhow::Result<()>) {
+/// Prints a failed cleanup as a warning, so that it does not hide the error that made it necessary.
+pub(crate) fn warn_on_failure(result: anyhow::Result<()>) {
     if let Err(error) = result {
         eprintln!("warning: failed to clean up: {error:#}");
     }

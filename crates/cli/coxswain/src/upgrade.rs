@@ -14,7 +14,7 @@ use crate::catalog::Selector;
 use crate::cluster::{Cluster, format};
 use crate::config::NodeSettings;
 use crate::steps::Steps;
-use crate::unit::{self, Place, START_DEADLINE, Unit};
+use crate::unit::{self, Namespaces, START_DEADLINE, Unit};
 use crate::{addons, deferred, down, host, interrupt, readiness, units, up};
 
 const API_SERVER: &str = "kube-apiserver";
@@ -33,7 +33,7 @@ pub struct Args {
     yes: bool,
 }
 
-/// Checks the move and, unless it is a dry run, carries it out. Returns the cluster as it is afterwards.
+/// Checks the move and, unless it is a dry run, runs it. Returns the cluster as it is afterwards.
 pub fn run(selector: &Selector, args: &Args) -> anyhow::Result<Cluster> {
     let (cluster, _lock) = selector.lock()?;
     let from = check_running(&cluster)?;
@@ -43,14 +43,14 @@ pub fn run(selector: &Selector, args: &Args) -> anyhow::Result<Cluster> {
     if let Some(change) = &change {
         change.check(&cluster.api()?)?.approve(args.yes || args.dry_run)?;
     }
-    let moved = at(&cluster, args.version)?;
+    let moved = at_version(&cluster, args.version)?;
     if args.dry_run || moved == cluster && stale(&cluster).is_empty() {
         return Ok(cluster);
     }
     let result = interrupt::catching(|| switch(&moved, from, change.as_ref()));
     if result.is_err() && change.is_some() {
         eprintln!("Returning to Kubernetes {from}.");
-        up::undo(at(&cluster, from).and_then(|original| switch(&original, args.version, None)));
+        up::warn_on_failure(at_version(&cluster, from).and_then(|original| switch(&original, args.version, None)));
     }
     result.map(|()| moved)
 }
@@ -60,7 +60,7 @@ pub fn is_unfinished(cluster: &Cluster) -> bool {
     !stale(cluster).is_empty() && settings(cluster).is_ok_and(|settings| settings.pinned().is_none())
 }
 
-fn at(cluster: &Cluster, version: Version) -> anyhow::Result<Cluster> {
+fn at_version(cluster: &Cluster, version: Version) -> anyhow::Result<Cluster> {
     Ok(Cluster { version: Some(format::number(version, cluster.has_kubeadm_security())?), ..cluster.clone() })
 }
 
@@ -76,7 +76,7 @@ fn check_running(cluster: &Cluster) -> anyhow::Result<Version> {
         exe.is_none_or(|exe| unit.program.canonicalize().is_ok_and(|program| program == exe))
     };
     let all = units::all(cluster).into_iter().chain([units::supervisor(cluster)]);
-    let mut own = all.filter(|unit| matches!(unit.place, Place::Host) && unit.program.starts_with(&bin));
+    let mut own = all.filter(|unit| matches!(unit.namespaces, Namespaces::Host) && unit.program.starts_with(&bin));
     ensure!(
         !cluster.is_legacy() && cluster.bin == bin && own.all(|unit| is_current(&unit)),
         "cluster {name} is running another release of Coxswain; run `{}` and `{up}` first",
@@ -127,7 +127,8 @@ fn switch(cluster: &Cluster, from: Version, change: Option<&Change>) -> anyhow::
     }
     if cluster.has_nodes() {
         steps.step_with_progress("apply the add-ons", cluster, &[], |progress| {
-            let warning = deferred::attempt(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))?;
+            let warning =
+                deferred::write_or_defer(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))?;
             warning.into_iter().for_each(|warning| progress.warn(warning));
             Ok(())
         })?;
@@ -171,7 +172,7 @@ fn restart_others(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
     let kubelets = Vec::from_iter(nodes.iter().map(|node| node.unit("kubelet")));
     let step = steps.step_with_progress("restart the kubelets and kube-proxy", cluster, &kubelets, |progress| {
         let started = Timestamp::now();
-        let restarted = restart(cluster, |unit| matches!(unit.place, Place::Node(_)))?;
+        let restarted = restart(cluster, |unit| matches!(unit.namespaces, Namespaces::Node(_)))?;
         for node in nodes.iter().filter(|node| restarted.contains(&node.unit("kubelet"))) {
             if let Err(refused) = readiness::node(cluster, node, Some(started))? {
                 progress

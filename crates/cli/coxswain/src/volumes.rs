@@ -18,7 +18,7 @@ pub fn kind_mounts<'a>(cluster: &'a Cluster, nodes: &'a NodeSettings) -> impl It
     mounts.filter(|mount| mount.target.starts_with(KIND_VOLUMES))
 }
 
-/// Fails if the cluster's config means volumes to be on the host, but some are in its own directory: those of a node
+/// Fails if the cluster's config puts volumes in a host directory, but some are in its own directory: those of a node
 /// without the mount, or of a cluster that was created without it.
 pub fn check_wipe(cluster: &Cluster) -> anyhow::Result<()> {
     let own = cluster.dir.join("volumes");

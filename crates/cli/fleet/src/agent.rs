@@ -218,7 +218,7 @@ impl Agent {
         bail!("cannot fetch the {} {}: {}", package.architecture, package.format, failures.join("; "))
     }
 
-    /// Gives the turns that are due. Returns the time after which to decide again.
+    /// Lets the next hosts start their step. Returns the time after which to decide again.
     fn schedule(&self, api: &Api, signed: &Signed, order: &Order, published: &Published) -> anyhow::Result<Duration> {
         if order.hosts.is_empty() || published.rollout.stopped_by.is_some() || Timestamp::now() >= order.expires {
             return Ok(IDLE_PERIOD);

@@ -271,7 +271,7 @@ fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<(
         print!("{}", report.risks());
     }
     let (action, status) = (Action::Move { to: target.to_string() }, Status::fetch(host, &pin)?);
-    let has_work = |status: &Status| plan::make(&pin, &action, &status.nodes).has_work;
+    let has_work = |status: &Status| plan::for_action(&pin, &action, &status.nodes).has_work;
     options.order(host, &pin, &status, action.clone(), &[])?;
     if options.dry_run {
         return Ok(());
@@ -286,7 +286,7 @@ fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<(
     if has_work(&status) {
         Options { yes: true, ..options }.order(host, &pin, &status, action.clone(), &[])?;
     }
-    let left = version_move::unmoved(host, target)?;
+    let left = version_move::hosts_not_at(host, target)?;
     ensure!(
         left.is_empty(),
         "the move is not finished on {}: run `kubeadm upgrade node` on the hosts that were skipped, and then this again",
@@ -347,7 +347,7 @@ impl Options {
         action: Action,
         paths: &[PathBuf],
     ) -> anyhow::Result<()> {
-        let plan = plan::make(pin, &action, &status.nodes);
+        let plan = plan::for_action(pin, &action, &status.nodes);
         print!("\n{}\n", plan.table);
         ensure!(
             plan.blockers.is_empty(),

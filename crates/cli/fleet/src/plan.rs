@@ -49,7 +49,7 @@ pub fn release(node: &Node) -> String {
     }
 }
 
-pub fn make(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
+pub fn for_action(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
     let mut plan = Plan::default();
     let encrypts = matches!(action, Action::Apply(Change { config: Some(config), .. }) if enables_wireguard(config));
     let mut rows = Vec::new();
@@ -172,21 +172,21 @@ mod tests {
             Node { report: None, ..node("out", 1, Format::Tarball) },
             Node { kubelet_version: "\x1b+coxswain".into(), ..node("old", 1, Format::Tarball) },
         ];
-        let plan = make(&key(1).pin("c")?, &upgrade("2"), &nodes);
+        let plan = for_action(&key(1).pin("c")?, &upgrade("2"), &nodes);
         assert_eq!(Vec::from_iter(plan.hosts.keys()), ["fits"]);
         assert_eq!(plan.blockers, ["rpm"]);
         let expected = [".rpm of 2", "install the amd64 tarball", "another key", "not opted in", "older release"];
         for (line, expected) in plan.table.lines().skip(1).zip(expected) {
             assert!(line.contains(expected) && !line.contains('\x1b'), "{line}");
         }
-        assert!(plan.has_work && !make(&key(1).pin("c")?, &upgrade("1"), &nodes).has_work);
+        assert!(plan.has_work && !for_action(&key(1).pin("c")?, &upgrade("1"), &nodes).has_work);
         Ok(())
     }
 
     fn plan_for(installation: crate::report::Installation, action: &Action) -> Plan {
         let pin = key(1).pin("c").expect("a pin");
         let report = Some(Report { pin: Some(pin.clone()), installation, ..Report::default() });
-        make(&pin, action, &[Node { name: "n".into(), report, ..Node::default() }])
+        for_action(&pin, action, &[Node { name: "n".into(), report, ..Node::default() }])
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The unit `kube-fleet-step`: carries out the accepted order on this host, as root and without a sandbox.
+//! The unit `kube-fleet-step`: runs the accepted order on this host, as root and without a sandbox.
 //!
 //! It verifies the signature and the digest again, and can be repeated after an interruption at any point.
 
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
-use host_setup::system::until;
+use host_setup::system::retry;
 use jiff::Timestamp;
 
 use crate::cluster::Published;
@@ -42,8 +42,8 @@ pub fn run(host: &dyn Host) -> anyhow::Result<()> {
     let mut step = Step { host, trust: Trust::read()?, state: State::read()? };
     ensure!(step.state.phase == Phase::Running, "it is not this host's turn");
     step.state.attempts += 1;
-    step.announce("starting")?;
-    let outcome = step.carry_out();
+    step.set_message("starting")?;
+    let outcome = step.execute_order();
     let cleaned = step.clean_up();
     match outcome.and(cleaned) {
         Ok(()) => {
@@ -69,7 +69,7 @@ impl Step<'_> {
         self.trust.installation(&self.state)
     }
 
-    fn announce(&mut self, message: &str) -> anyhow::Result<()> {
+    fn set_message(&mut self, message: &str) -> anyhow::Result<()> {
         let message = shortened(message);
         if message != self.state.message {
             println!("[fleet] {message}");
@@ -77,7 +77,7 @@ impl Step<'_> {
         self.state.enter(Phase::Running, &message)
     }
 
-    fn carry_out(&mut self) -> anyhow::Result<()> {
+    fn execute_order(&mut self) -> anyhow::Result<()> {
         ensure!(self.state.attempts <= MAX_ATTEMPTS, "the step was interrupted {MAX_ATTEMPTS} times");
         let signed = self.state.order.as_ref().context("no order was accepted")?;
         let order = signed.verify(&self.trust.pin, self.state.sequence).context("refused the order")?;
@@ -98,7 +98,7 @@ impl Step<'_> {
         }
         files::remove(WORK_DIR).and_then(|()| files::private_dir(WORK_DIR.as_ref()))?;
         if let Work::Apply { package: Some(package), version, .. } = work {
-            self.announce(&format!("installing {version}"))?;
+            self.set_message(&format!("installing {version}"))?;
             self.install(package)?;
         }
         if !has_begun {
@@ -111,14 +111,14 @@ impl Step<'_> {
                 outcome
             }
             (Work::Rollback { to }, _) => {
-                self.announce(&format!("rolling back to {to}"))?;
+                self.set_message(&format!("rolling back to {to}"))?;
                 if !has_begun && self.host.api_server().is_some() {
                     self.kubeadm(&["backup", ROLLBACK_BACKUP])?;
                 }
                 self.kubeadm(&["upgrade", "rollback"])
             }
             (Work::Move { to }, _) => {
-                self.announce(&format!("moving to Kubernetes {to}"))?;
+                self.set_message(&format!("moving to Kubernetes {to}"))?;
                 self.kubeadm(&["upgrade", "apply", &format!("v{to}"), "--yes", "--ignore-stored-config"])
             }
             _ => Ok(()),
@@ -143,7 +143,7 @@ impl Step<'_> {
             });
             match outcome {
                 Err(error) if !error.is::<Withdrawn>() && started.elapsed() < limit => {
-                    self.announce(&format!("{activity}: {error:#}"))?
+                    self.set_message(&format!("{activity}: {error:#}"))?
                 }
                 outcome => return outcome.with_context(|| format!("timed out {activity}")),
             }
@@ -157,7 +157,7 @@ impl Step<'_> {
             let node = step.host.node_name();
             if !drain::is_cordoned(api, node)? {
                 step.state.has_cordoned = true;
-                step.announce("draining")?;
+                step.set_message("draining")?;
                 drain::set_cordoned(api, node, true)?;
             }
             drain::evict(api, node)
@@ -187,7 +187,7 @@ impl Step<'_> {
     fn apply(&mut self, version: &str, config: Option<&str>) -> anyhow::Result<()> {
         let installed = self.installation().package_version;
         ensure!(installed == version, "version {installed} is installed instead of {version}");
-        self.announce(&format!("restarting with {version}"))?;
+        self.set_message(&format!("restarting with {version}"))?;
         let (file, mut args) = (format!("{WORK_DIR}/kubeadm.yaml"), vec!["upgrade", "apply", "--ignore-stored-config"]);
         if let Some(config) = config {
             files::write(file.as_ref(), config, PRIVATE)?;
@@ -220,7 +220,7 @@ impl Step<'_> {
     /// A host that is left between two releases stays cordoned.
     fn clean_up(&mut self) -> anyhow::Result<()> {
         if self.state.has_cordoned && !self.installation().is_interrupted {
-            until(UNCORDON_TIMEOUT, || drain::set_cordoned(&self.host.connect(None)?, self.host.node_name(), false))
+            retry(UNCORDON_TIMEOUT, || drain::set_cordoned(&self.host.connect(None)?, self.host.node_name(), false))
                 .context("cannot uncordon the node")?;
             self.state.has_cordoned = false;
         }

@@ -72,7 +72,7 @@ impl Wanted {
         // A failure to renew one must not let the others expire.
         let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
             let (path, bundle) = (self.dirs.kubeconfigs.join(file), bundle(Ca::Cluster)?);
-            let pair = match kept(files::salvage(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
+            let pair = match kept(files::read_lossy(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
                 Some(pair) => pair,
                 None => issue(Ca::Cluster, leaf)
                     .with_context(|| format!("cannot issue the client certificate for {file}"))?,
@@ -91,8 +91,8 @@ impl Wanted {
         outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
             // If its key is missing, the certificate is reissued with the same SANs.
-            let key_pem = files::salvage(&suffixed(&base, "key"))?.unwrap_or_default();
-            let old = files::salvage(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
+            let key_pem = files::read_lossy(&suffixed(&base, "key"))?.unwrap_or_default();
+            let old = files::read_lossy(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
                 let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
                 write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("cannot issue certificate {path}"))?)?;
@@ -134,11 +134,11 @@ pub fn signer(
     now: Timestamp,
 ) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
     let certs = dirs.certs.clone();
-    move |ca, leaf| Ok(authority(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
+    move |ca, leaf| Ok(load_ca(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
 }
 
 /// Loads a CA and its key. Fails if it is missing or has expired.
-pub fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
+pub fn load_ca(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
     let base = certs.join(ca.path());
     let name = format!("CA certificate {}.crt", base.display());
     let pair =
@@ -151,7 +151,7 @@ pub fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authori
 }
 
 /// Creates the CAs that are missing, and returns the files written.
-pub fn ensure_authorities(
+pub fn ensure_cas(
     dirs: &Dirs,
     all: &[Ca],
     algorithm: Algorithm,
@@ -180,7 +180,7 @@ pub fn upstream_name(path: &str) -> String {
 
 /// Ensures the CAs, ServiceAccount keys, certificates and kubeconfigs of a local cluster. Returns the files written.
 pub fn ensure_all(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> anyhow::Result<Vec<PathBuf>> {
-    let mut written = ensure_authorities(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
+    let mut written = ensure_cas(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
     service_account_keys(dirs, Algorithm::default(), &mut written)?;
     let wanted = Wanted {
         dirs: dirs.clone(),
@@ -206,7 +206,7 @@ pub struct Expiration {
 
 impl Expiration {
     /// Whether this is one of the cluster's CAs.
-    pub fn is_authority(&self) -> bool {
+    pub fn is_ca(&self) -> bool {
         Ca::ALL.iter().any(|ca| ca.path() == self.name)
     }
 }
@@ -225,7 +225,7 @@ pub fn each_expiration(dirs: &Dirs) -> Vec<anyhow::Result<Expiration>> {
         .flatten()
         .flatten();
     let mut all = Vec::from_iter(entries.filter_map(|entry| expiration(dirs, &entry.path()).transpose()));
-    all.sort_by_key(|one| one.as_ref().ok().map(|one| (!one.is_authority(), one.name.clone())));
+    all.sort_by_key(|one| one.as_ref().ok().map(|one| (!one.is_ca(), one.name.clone())));
     all
 }
 
@@ -252,12 +252,12 @@ fn is_reusable(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer
         && !facts.renewal_due(now)
         && (!is_signer || facts.not_before <= now)
         && facts.is_signed_by(bundle)
-        && has_its_key(pair)
-        && ![&pair.cert_pem, &pair.key_pem].iter().any(|salvaged| salvaged.contains(char::REPLACEMENT_CHARACTER))
+        && key_matches(pair)
+        && ![&pair.cert_pem, &pair.key_pem].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER))
 }
 
 /// Whether the key matches the certificate. A pair that cannot be parsed here is useless to the daemons too.
-pub fn has_its_key(pair: &Pair) -> bool {
+pub fn key_matches(pair: &Pair) -> bool {
     pki::key::pkcs8(pair.key_pem.as_bytes()).is_ok() && pair.is_matched()
 }
 

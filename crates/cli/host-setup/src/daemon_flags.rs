@@ -162,7 +162,7 @@ impl Cluster {
         }
         let policies = security.filter(|it| !it.has_anonymous_flag).map(|it| &it.policy_dir);
         flags = flags
-            .with("bind-address", self.reachable(self.address).to_string())
+            .with("bind-address", self.bind_address(self.address).to_string())
             .with_each("authentication-config", policies.map(|dir| dir.join(security::AUTHENTICATION)));
         match self.kind {
             // These modes are the default. Without the flag, extraArgs can set `authorization-config`.
@@ -177,7 +177,7 @@ impl Cluster {
             Kind::Kubeadm { certificate_validity, .. } => (Some(format!("{}s", certificate_validity.as_secs())), true),
             Kind::Local { has_nodes } => (None, has_nodes),
         };
-        self.elected("controller-manager")
+        self.leader_elected("controller-manager")
             .with("use-service-account-credentials", "true")
             .with("controllers", "*,bootstrap-signer-controller,token-cleaner-controller")
             .with("root-ca-file", self.pki("ca.crt"))
@@ -192,14 +192,14 @@ impl Cluster {
 
     /// kube-scheduler.
     pub fn scheduler(&self) -> Flags {
-        self.elected("scheduler")
+        self.leader_elected("scheduler")
     }
 
     /// The flags that the scheduler and the controller manager share. Both authenticate requests for metrics.
-    fn elected(&self, name: &str) -> Flags {
+    fn leader_elected(&self, name: &str) -> Flags {
         let address = match self.kind {
             Kind::Kubeadm { monitoring: false, .. } => LOOPBACK,
-            _ => self.reachable(self.address),
+            _ => self.bind_address(self.address),
         };
         let flags = Flags::default()
             .with("kubeconfig", self.kubeconfig(name))
@@ -213,7 +213,7 @@ impl Cluster {
             Kind::Local { has_nodes: true } => {
                 (flags.with("leader-elect", "true"), self.dirs.kubeconfigs.join(format!("kube-{name}.identity")))
             }
-            // Tests often overload their machine, which would cost a leader its Lease.
+            // Tests often overload their machine, and a leader would then lose its Lease.
             Kind::Local { has_nodes: false } => return flags.with("leader-elect", "false"),
         };
         flags.with("leader-elect-solo-lease-duration", "60s").with("leader-elect-identity-file", identity)
@@ -229,7 +229,7 @@ impl Cluster {
             .with_each("allow-from", is_kubeadm.then_some(&self.pod_cidrs))
             .with("cluster-domain", &self.domain)
             .with_each("lameduck-seconds", is_kubeadm.then_some("5"))
-            .with("metrics-bind-address", socket(self.reachable(self.address), 9153))
+            .with("metrics-bind-address", socket(self.bind_address(self.address), 9153))
     }
 
     /// kube-metrics.
@@ -263,7 +263,7 @@ impl Cluster {
     ) -> Value {
         let identity = self.kubelet_identity(node);
         let mut fields = json!({
-            "address": self.reachable(address),
+            "address": self.bind_address(address),
             "authentication": {
                 "x509": {"clientCAFile": self.pki("ca.crt").to_string_lossy()},
                 "anonymous": {"enabled": false},
@@ -292,7 +292,7 @@ impl Cluster {
             .with("kubeconfig", self.kubeconfig("kube-proxy"))
             .with("hostname-override", node)
             .with("cluster-cidr", &self.pod_cidrs)
-            .with("healthz-bind-address", socket(self.reachable(address), 10256))
+            .with("healthz-bind-address", socket(self.bind_address(address), 10256))
             .with_each("metrics-bind-address", is_scraped.then(|| socket(address, 10249)))
     }
 
@@ -304,7 +304,7 @@ impl Cluster {
             .with("node-name", node)
             .with("cluster-cidr", &self.pod_cidrs)
             .with_each("mode", mode);
-        self.announcer(flags, address)
+        self.with_podnet_flags(flags, address)
     }
 
     /// kube-podnet when it only announces the address pool, beside another CNI plugin.
@@ -313,11 +313,11 @@ impl Cluster {
             .with_switch("load-balancer-only")
             .with("kubeconfig", self.kubeconfig("kube-podnet"))
             .with("node-name", node);
-        self.announcer(flags, address)
+        self.with_podnet_flags(flags, address)
     }
 
     /// Appends the flags that kube-podnet has in both of its roles.
-    fn announcer(&self, flags: Flags, address: IpAddr) -> Flags {
+    fn with_podnet_flags(&self, flags: Flags, address: IpAddr) -> Flags {
         let flags = flags.with_each("load-balancer-addresses", &self.address_pool);
         match self.kind {
             Kind::Kubeadm { .. } => flags,
@@ -326,7 +326,7 @@ impl Cluster {
     }
 
     /// The address that a daemon listens on, so that other nodes reach it at `address`.
-    fn reachable(&self, address: IpAddr) -> IpAddr {
+    fn bind_address(&self, address: IpAddr) -> IpAddr {
         match self.kind {
             Kind::Kubeadm { wildcard, .. } => wildcard,
             Kind::Local { .. } => address,

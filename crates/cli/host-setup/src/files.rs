@@ -24,20 +24,20 @@ pub fn write_with(
     fill: impl FnOnce(&mut fs::File) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let path = std::path::absolute(path)?;
-    let (parent, beside) = (path.parent().unwrap_or(&path), suffixed(&path, &format!("{}.new", std::process::id())));
+    let (parent, draft) = (path.parent().unwrap_or(&path), suffixed(&path, &format!("{}.new", std::process::id())));
     let inner = || -> anyhow::Result<()> {
         // The rename would replace a special file such as `/dev/stdout`, wherever that points.
         let is_special = parent == Path::new("/dev") || path.metadata().is_ok_and(|found| !found.is_file());
         anyhow::ensure!(!is_special, "not a regular file");
         fs::create_dir_all(parent)?;
-        let _ = fs::remove_file(&beside);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;
+        let _ = fs::remove_file(&draft);
+        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
         fill(&mut file)?;
         file.sync_all()?;
-        fs::rename(&beside, &path)?;
+        fs::rename(&draft, &path)?;
         Ok(fs::File::open(parent)?.sync_all()?)
     };
-    inner().inspect_err(|_| drop(fs::remove_file(&beside))).with_context(|| format!("cannot write {}", path.display()))
+    inner().inspect_err(|_| drop(fs::remove_file(&draft))).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Returns the file that [`write`] was creating, if `path` is one of its temporary files.
@@ -55,7 +55,7 @@ pub fn private_dir(path: &Path) -> anyhow::Result<()> {
 
 /// Writes the file unless it already has these contents. Returns whether it was written.
 pub fn ensure(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
-    let differs = salvage(path)?.as_deref() != Some(contents);
+    let differs = read_lossy(path)?.as_deref() != Some(contents);
     if differs {
         write(path, contents, mode)?;
     }
@@ -105,7 +105,7 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
 }
 
 /// Like [`read`], for a file that the caller replaces if it is damaged.
-pub fn salvage(path: &Path) -> anyhow::Result<Option<String>> {
+pub fn read_lossy(path: &Path) -> anyhow::Result<Option<String>> {
     read(path).or_else(|error| daemon::text::read_lossy(path).map(Some).or(Err(error)))
 }
 

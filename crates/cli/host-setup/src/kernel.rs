@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::{files, system};
 
-/// Something that a node does and that needs kernel modules.
+/// A feature of a node that needs kernel modules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// containerd's `overlayfs` snapshotter.

@@ -59,7 +59,7 @@ impl Api {
     }
 
     /// Connects with a local kubeconfig, without watching it for changes.
-    pub fn by(path: &Path) -> anyhow::Result<Self> {
+    pub fn from_file(path: &Path) -> anyhow::Result<Self> {
         Self::connect(kubeconfig::Context::read(path)?)
     }
 
@@ -114,11 +114,11 @@ impl Api {
         let within = |timeout| RUNTIME.block_on(async { tokio::time::timeout(timeout, answer).await });
         let Some(limit) = self.write_limit.as_ref().filter(|_| method != Method::GET) else {
             let late = |_| Err(anyhow::anyhow!("no answer in {:.0?}", self.timeout));
-            return within(self.timeout).unwrap_or_else(late).with_context(|| format!("{method} {path}"));
+            return blocking(self.timeout).unwrap_or_else(late).with_context(|| format!("{method} {path}"));
         };
-        let (mut left, started) = (limit.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-        let answer = (!left.is_zero()).then(|| within(MAX_WRITE_TIMEOUT.min(*left)).ok()).flatten();
-        *left = left.saturating_sub(started.elapsed());
+        let (mut remaining, started) = (limit.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let answer = (!remaining.is_zero()).then(|| within(MAX_WRITE_TIMEOUT.min(*remaining)).ok()).flatten();
+        *remaining = remaining.saturating_sub(started.elapsed());
         let is_in_time = |answer: &anyhow::Result<http::Response<Value>>| {
             !answer.as_ref().is_ok_and(|answer| answer.status() == StatusCode::GATEWAY_TIMEOUT)
         };
@@ -216,8 +216,8 @@ impl Api {
         self.write(Method::PATCH, &path, "application/apply-patch+yaml", object)
     }
 
-    /// Whether the server responds, and with an error status.
-    pub fn refuses(&self, path: &str) -> bool {
+    /// Whether the server responds with a 5xx status. False if it is unreachable.
+    pub fn returns_server_error(&self, path: &str) -> bool {
         self.exchange(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
     }
 

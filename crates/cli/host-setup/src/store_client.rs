@@ -27,13 +27,13 @@ impl<'a> TlsFiles<'a> {
     }
 }
 
-/// Like [`timed`], but blocks.
-pub fn within<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
-    RUNTIME.block_on(timed(request))
+/// Like [`with_timeout`], but blocks.
+pub fn blocking<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
+    RUNTIME.block_on(with_timeout(request))
 }
 
 /// Awaits a store request, for at most ten seconds.
-pub async fn timed<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
+pub async fn with_timeout<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
     match tokio::time::timeout(TIMEOUT, request).await.context("store request timed out")? {
         Err(etcd_client::Error::GRpcStatus(status)) => bail!("store request failed: {}", status.message()),
         answer => Ok(answer?),
@@ -58,7 +58,7 @@ pub fn connect_options(url: &str, with: TlsFiles<'_>) -> anyhow::Result<ConnectO
 
 /// Connects to one member.
 pub fn connect(url: &str, with: TlsFiles<'_>) -> anyhow::Result<Client> {
-    within(Client::connect([url], Some(connect_options(url, with)?)))
+    blocking(Client::connect([url], Some(connect_options(url, with)?)))
 }
 
 /// Connects to the first member that has a quorum. If none has, returns the error of the last.
@@ -80,19 +80,19 @@ pub fn first_with_quorum<A: ToString>(
 
 /// Makes a read that needs a quorum.
 pub fn check_quorum(client: &mut Client) -> anyhow::Result<()> {
-    within(client.get("health", None)).map(drop)
+    blocking(client.get("health", None)).map(drop)
 }
 
 /// Reads the value of a key, if it exists.
 pub fn value(client: &mut Client, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
-    Ok(within(client.get(key, None))?.kvs().first().map(|kv| kv.value().to_vec()))
+    Ok(blocking(client.get(key, None))?.kvs().first().map(|kv| kv.value().to_vec()))
 }
 
 /// Writes a snapshot of the store to a private file.
 pub fn save_snapshot(client: &mut Client, path: &Path) -> anyhow::Result<()> {
-    let mut stream = within(client.snapshot())?;
+    let mut stream = blocking(client.snapshot())?;
     files::write_with(path, PRIVATE, |file| {
-        while let Some(piece) = within(stream.message())? {
+        while let Some(piece) = blocking(stream.message())? {
             file.write_all(piece.blob())?;
         }
         Ok(())

@@ -27,8 +27,8 @@ pub fn run(program: &str, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> 
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {program}"))?;
-    let said = String::from_utf8_lossy(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
-    ensure!(output.status.success(), "{program}: {}", said.trim());
+    let message = String::from_utf8_lossy(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
+    ensure!(output.status.success(), "{program}: {}", message.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -78,7 +78,7 @@ pub fn process(unit: &str) -> Option<PathBuf> {
 }
 
 /// Retries until the attempt succeeds or the time is up, and then returns the last error.
-pub fn until<T>(timeout: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         match attempt() {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// Renders a value as one YAML document.
 pub fn render(value: &Value) -> String {
-    serde_saphyr::to_string(value).expect("JSON can be said in YAML")
+    serde_saphyr::to_string(value).expect("JSON is valid YAML")
 }
 
 /// Splits a YAML file into its documents. Each keeps its line numbers, so that errors name the right line.

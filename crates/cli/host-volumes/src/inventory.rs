@@ -44,7 +44,7 @@ pub struct Volume {
     /// The PV's phase or its part in a move, [`ORPHANED`], [`IN_USE`], `Missing` or `Stale`.
     pub state: String,
     /// For a stale volume, what to do about it.
-    objection: Option<String>,
+    stale_advice: Option<String>,
     /// For the current copy of a moved volume, the earlier PV to which a restore has bound its PVC.
     stale_volume: Option<String>,
 }
@@ -54,9 +54,9 @@ impl Volume {
     fn new(record: Record, host_path: PathBuf, exists: bool, is_used: bool, live: &[Value]) -> Option<Self> {
         let own = live.iter().find(|volume| api::meta::name(volume) == record.name());
         let own = own.filter(|volume| volume["status"]["phase"] != "Released").and_then(decode);
-        let objection = own.and_then(|volume| record.objection(&volume));
+        let stale_advice = own.and_then(|volume| record.objection(&volume));
         let state = match state(&record.path, exists, live) {
-            _ if objection.is_some() => STALE,
+            _ if stale_advice.is_some() => STALE,
             Some(MISSING | "Released") if record.moved_to.is_some() => exists.then_some("OldCopy")?,
             Some(ORPHANED) if is_used => IN_USE,
             state => state?,
@@ -68,7 +68,7 @@ impl Volume {
         };
         let stale_volume = live.iter().find(is_stale).filter(|_| record.moved_to.is_none() && !record.is_partial());
         let stale_volume = stale_volume.map(|volume| api::meta::name(volume).to_owned());
-        Some(Self { record, host_path, state: state.to_owned(), objection, stale_volume })
+        Some(Self { record, host_path, state: state.to_owned(), stale_advice, stale_volume })
     }
 
     /// Returns what is wrong with the volume, and what to do about it.
@@ -80,7 +80,7 @@ impl Volume {
                 "{path} is orphaned, and may hold the newest data of PVC {claim}: run `kubeadm volumes adopt {name}`"
             )),
             ORPHANED => Some(format!("{path} is orphaned: run `kubeadm volumes adopt` or `kubeadm volumes remove`")),
-            _ => self.objection.clone(),
+            _ => self.stale_advice.clone(),
         }
     }
 }
@@ -120,7 +120,7 @@ impl VolumeHost {
         let mut records = self.records()?;
         let live = self.live(&records).context("failed to read the cluster's PersistentVolumes")?;
         // A volume can be gone together with its records, as after a restore or on a new disk.
-        for record in live.iter().filter_map(expected) {
+        for record in live.iter().filter_map(expected_record) {
             if self.nodes.iter().any(|(node, _)| *node == record.node) {
                 records.entry((self.on_host)(&record.node, &record.path)).or_insert(record);
             }
@@ -224,7 +224,7 @@ fn decode(volume: &Value) -> Option<PersistentVolume> {
 }
 
 /// Returns the record of a built-in PV that is bound and has had data.
-fn expected(volume: &Value) -> Option<Record> {
+fn expected_record(volume: &Value) -> Option<Record> {
     let has_data = volume["status"]["phase"] == "Bound" && api::meta::annotation(volume, CREATED).is_some();
     let volume = has_data.then(|| decode(volume))??;
     Record::of(&volume, local_volumes::node_name(&volume)?)
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_directory_is_orphaned_only_if_no_pv_points_into_it() {
-        for (named, exists, expected) in [
+        for (named, exists, expected_record) in [
             ("/data/pvc-1", true, Some("Bound")),
             ("/data/pvc-1/db", true, Some("Bound")),
             ("/data/pvc-1", false, Some(MISSING)),
@@ -275,7 +275,7 @@ mod tests {
             ("/data/pvc-10", false, None),
         ] {
             let live = [json!({"spec": {"hostPath": {"path": named}}, "status": {"phase": "Bound"}})];
-            assert_eq!(state("/data/pvc-1".as_ref(), exists, &live), expected, "{named}");
+            assert_eq!(state("/data/pvc-1".as_ref(), exists, &live), expected_record, "{named}");
         }
     }
 
@@ -288,9 +288,10 @@ mod tests {
 
     #[test]
     fn a_bound_pv_that_has_had_data_is_missing_even_without_a_record() {
-        assert_eq!(expected(&bound("pvc-1", &json!({}))), None);
+        assert_eq!(expected_record(&bound("pvc-1", &json!({}))), None);
         let live = [bound("pvc-1", &json!({CREATED: "true"}))];
-        let volume = Volume::new(expected(&live[0]).expect("a record"), "/data/pvc-1".into(), false, false, &live);
+        let volume =
+            Volume::new(expected_record(&live[0]).expect("a record"), "/data/pvc-1".into(), false, false, &live);
         assert!(volume.and_then(|it| it.fault()).expect("a fault").contains("is missing"));
     }
 

@@ -88,14 +88,14 @@ fn describe(volume: &Value, node: &str, hostname: &str) -> Option<String> {
     };
     let terms = spec["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array().filter(|terms| !terms.is_empty())?;
     let annotated = |key| meta::annotation(volume, key).is_some();
-    let is_spare = phase == "Released"
+    let is_obsolete = phase == "Released"
         && (spec["persistentVolumeReclaimPolicy"] == "Delete"
             || annotated(local_volumes::moves::MOVE)
             || annotated(local_volumes::moves::INCOMING));
     let claim = [&spec["claimRef"]["namespace"], &spec["claimRef"]["name"]].map(Value::as_str);
     let [Some(namespace), Some(name)] = claim else { return None };
     let size = spec["capacity"]["storage"].as_str().unwrap_or_default();
-    (terms.iter().all(pins) && !is_spare)
+    (terms.iter().all(pins) && !is_obsolete)
         .then(|| format!("PVC {namespace}/{name}: {}, {size}, {phase}", meta::name(volume)))
 }
 

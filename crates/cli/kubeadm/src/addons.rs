@@ -115,30 +115,30 @@ fn sync_ingress(api: &Api, host: &Host, keeps_image: bool) -> anyhow::Result<()>
 pub enum Readiness {
     Ready,
     /// The server is shutting down but still serves, so it is used if no endpoint is ready.
-    Leaving,
+    Terminating,
     Down,
 }
 
 impl Readiness {
     fn conditions(self) -> Value {
-        json!({"ready": self == Self::Ready, "serving": self != Self::Down, "terminating": self == Self::Leaving})
+        json!({"ready": self == Self::Ready, "serving": self != Self::Down, "terminating": self == Self::Terminating})
     }
 }
 
 /// The last probe result of this host's kube-dns. Read it after the slice, so that a write cannot undo a newer result.
-pub type Probed = std::sync::Mutex<Option<Readiness>>;
+pub type ProbeResult = std::sync::Mutex<Option<Readiness>>;
 
 /// Updates only this host's conditions in the DNS slice.
-pub fn publish_readiness(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()> {
+pub fn publish_readiness(api: &Api, host: &Host, dns: &ProbeResult) -> anyhow::Result<()> {
     let Some(before) = Dns::fetch(api)?.slice().cloned() else { return Ok(()) };
     let mut slice = before.clone();
-    set_readiness(&mut slice, &before, host, *dns.lock().expect("nothing panics with it"));
+    set_readiness(&mut slice, &before, host, *dns.lock().expect("the lock is not poisoned"));
     if slice == before { Ok(()) } else { api.put(DNS_SLICE, &slice).map(drop) }
 }
 
 /// Lists the control-plane nodes that have an API server as the endpoints of DNS and metrics. Each node sets the
 /// readiness of its own DNS endpoint.
-pub fn follow_servers(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()> {
+pub fn sync_endpoints(api: &Api, host: &Host, dns: &ProbeResult) -> anyhow::Result<()> {
     let servers = api.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes")?;
     let mut applied = Vec::new();
     for mut slice in objects(host, "").into_iter().filter(|object| object["kind"] == "EndpointSlice") {
@@ -149,7 +149,7 @@ pub fn follow_servers(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()
                 continue;
             }
             let mut before = live.slice().cloned().unwrap_or_default();
-            set_readiness(&mut slice, &before, host, *dns.lock().expect("nothing panics with it"));
+            set_readiness(&mut slice, &before, host, *dns.lock().expect("the lock is not poisoned"));
             slice["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].take();
         }
         applied.push(api.apply(&slice).map(drop));
@@ -161,9 +161,10 @@ fn set_readiness(slice: &mut Value, before: &Value, host: &Host, dns: Option<Rea
     let own = json!([host.address().ip()]);
     for endpoint in slice["endpoints"].as_array_mut().into_iter().flatten() {
         let mut known = before["endpoints"].as_array().into_iter().flatten();
-        let said = known.find(|one| one["addresses"] == endpoint["addresses"]).and_then(|one| one.get("conditions"));
+        let previous =
+            known.find(|one| one["addresses"] == endpoint["addresses"]).and_then(|one| one.get("conditions"));
         let own = dns.filter(|_| endpoint["addresses"] == own).map(Readiness::conditions);
-        endpoint["conditions"] = own.or(said.cloned()).unwrap_or_else(|| Readiness::Down.conditions());
+        endpoint["conditions"] = own.or(previous.cloned()).unwrap_or_else(|| Readiness::Down.conditions());
     }
 }
 
@@ -211,7 +212,7 @@ mod tests {
                 &mut slice,
                 &before,
                 &host,
-                Some(if is_ready { Readiness::Ready } else { Readiness::Leaving }),
+                Some(if is_ready { Readiness::Ready } else { Readiness::Terminating }),
             );
             assert_eq!(
                 [0, 1, 2].map(|at| slice["endpoints"][at]["conditions"]["ready"] == true),

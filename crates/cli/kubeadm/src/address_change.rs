@@ -18,14 +18,14 @@ use self::decision::{Node, Role};
 pub use self::interfaces::watch;
 pub use self::moves::Moves;
 pub use self::record::Record;
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
 use crate::members::{self, Members};
-use crate::shared::{self, Shared};
 use crate::{addons, daemons, paths};
 
 /// Returns the changes that the node needs, and the host with them.
 pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> {
-    let servers = Shared::known().unwrap_or_default().servers;
+    let servers = ClusterState::cached().unwrap_or_default().servers;
     let others = servers.iter().filter(|(name, _)| *name != host.name());
     let node = Node {
         name: host.name().to_owned(),
@@ -61,7 +61,7 @@ pub fn former() -> Vec<IpAddr> {
 pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<()> {
     Record { pinned, former: if moves.is_empty() { former() } else { moves.former() } }.save(paths::ADDRESSES)?;
     if new.has_store() && !moves.is_empty() {
-        members::begin(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
+        members::write_initial_cluster(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
     }
     if new.is_control_plane {
         moves.apply_to_file(&paths::etc("cluster.json"))?;
@@ -76,9 +76,9 @@ pub fn publish(host: &Host) -> anyhow::Result<()> {
     }
     let api = host.api_at(host.address())?;
     let stored =
-        Shared::fetch(&api)?.servers.get(host.name()).map(|at| at.ip()).filter(|ip| *ip != host.address().ip());
+        ClusterState::fetch(&api)?.servers.get(host.name()).map(|at| at.ip()).filter(|ip| *ip != host.address().ip());
     let Some(stored) = stored else { return Ok(()) };
     let moves: Moves =
         former().into_iter().chain([stored]).flat_map(|old| host.addresses().map(move |new| (old, new))).collect();
-    [addons::CLUSTER_INFO, shared::PATH].into_iter().try_for_each(|path| moves.apply_to_config_map(&api, path))
+    [addons::CLUSTER_INFO, cluster_state::PATH].into_iter().try_for_each(|path| moves.apply_to_config_map(&api, path))
 }

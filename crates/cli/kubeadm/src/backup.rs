@@ -21,20 +21,20 @@ use host_setup::system;
 use ring::digest;
 
 pub use self::verify::verify;
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
 use crate::members::Members;
 use crate::paths::{self, CURRENT, SNAPSHOTS};
-use crate::shared::Shared;
-use crate::{belongings, daemons, key_check, lease_store, sealed};
+use crate::{daemons, key_check, lease_store, shared_keys, user_files};
 
 pub const SNAPSHOT: &str = "snapshot.db";
 /// The snapshot of a separate Lease store.
 const LEASES: &str = "leases.db";
 const HOST: &str = "host.json";
-/// The archive directory that holds the [`belongings`] under their absolute paths.
-const BELONGINGS: &str = "files";
+/// The archive directory that holds the [`user_files`] under their absolute paths.
+const USER_FILES: &str = "files";
 /// How many of the backups that upgrades take are kept.
-const KEPT: usize = 5;
+const UPGRADE_BACKUPS_KEPT: usize = 5;
 /// A restore raises the revision by this much for each second of the current time. That exceeds every revision that a
 /// client has seen since the backup, even in a cluster that was restored from it earlier, so all watchers must relist.
 const WRITES_PER_SECOND: i64 = 10_000;
@@ -44,14 +44,14 @@ pub fn revision_bump() -> i64 {
     jiff::Timestamp::now().as_second() * WRITES_PER_SECOND
 }
 
-fn scratch() -> PathBuf {
+fn scratch_path() -> PathBuf {
     Path::new(SNAPSHOTS).join(format!(".{}.db", std::process::id()))
 }
 
 /// Writes a backup, and fails if it does not pass verification. The file is then kept, but replaces no earlier one.
 pub fn save_verified(host: &Host, to: &Path) -> anyhow::Result<()> {
     let draft = if to.is_file() { files::suffixed(to, "unverified") } else { to.to_owned() };
-    save_via(host, &draft, &scratch())?;
+    save_via(host, &draft, &scratch_path())?;
     verify(&draft).with_context(|| format!("{} was written, but failed verification", draft.display()))?;
     let parent = std::path::absolute(to)?.with_file_name(".");
     let renamed = std::fs::rename(&draft, to).and_then(|()| File::open(parent)?.sync_all());
@@ -60,7 +60,7 @@ pub fn save_verified(host: &Host, to: &Path) -> anyhow::Result<()> {
 
 /// Writes a backup before a change, which may be the repair: one that fails verification is kept with a warning.
 pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
-    save_via(host, to, &scratch())?;
+    save_via(host, to, &scratch_path())?;
     if let Err(error) = verify(to) {
         eprintln!("warning: {} failed verification: {error:#}", to.display());
     }
@@ -107,25 +107,25 @@ pub fn pack(host: &Host, to: &Path, snapshots: &[(&str, &Path)]) -> anyhow::Resu
             archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
         }
         // Each backup that is kept among these files would double the size of the next.
-        for path in belongings::of(host)?.into_iter().filter(|path| !is_archive(path)) {
-            append_own(&mut archive, &path).with_context(|| path.display().to_string())?;
+        for path in user_files::of(host)?.into_iter().filter(|path| !is_archive(path)) {
+            append_user_file(&mut archive, &path).with_context(|| path.display().to_string())?;
         }
         snapshots.iter().try_for_each(|(name, path)| archive.append_path_with_name(path, name))?;
         Ok(archive.finish()?)
     })
 }
 
-/// Appends one of the [`belongings`]. The entry has the size that its header states, even if the file is being written.
-fn append_own(archive: &mut tar::Builder<impl Write>, path: &Path) -> anyhow::Result<()> {
+/// Appends one of the [`user_files`]. The entry has the size that its header states, even if the file is being written.
+fn append_user_file(archive: &mut tar::Builder<impl Write>, path: &Path) -> anyhow::Result<()> {
     let (file, mut header) = (File::open(path)?, tar::Header::new_gnu());
     header.set_metadata(&file.metadata()?);
     let data = file.chain(std::io::repeat(0)).take(header.size()?);
-    Ok(archive.append_data(&mut header, Path::new(BELONGINGS).join(path.strip_prefix("/")?), data)?)
+    Ok(archive.append_data(&mut header, Path::new(USER_FILES).join(path.strip_prefix("/")?), data)?)
 }
 
-/// A new file among those that are kept on this host.
-pub fn place(occasion: &str) -> PathBuf {
-    Path::new(SNAPSHOTS).join(Series::new(occasion).name(jiff::Timestamp::now()))
+/// Returns the path for a new backup in [`SNAPSHOTS`], named after its reason and the current time.
+pub fn new_path(reason: &str) -> PathBuf {
+    Path::new(SNAPSHOTS).join(Series::new(reason).name(jiff::Timestamp::now()))
 }
 
 /// Returns the sorted names of the regular files in a directory.
@@ -149,7 +149,7 @@ fn delete(directory: &str, names: &[String]) -> anyhow::Result<()> {
 pub fn prune() -> anyhow::Result<()> {
     let (series, names) = (Series::new("upgrade"), list(SNAPSHOTS));
     let Some(newest) = names.iter().rfind(|name| series.time(name).is_some()).cloned() else { return Ok(()) };
-    let expired = series.expired(names, &newest, KEPT);
+    let expired = series.expired(names, &newest, UPGRADE_BACKUPS_KEPT);
     if !expired.is_empty()
         && let Err(error) = verify(&Path::new(SNAPSHOTS).join(&newest))
     {
@@ -167,10 +167,10 @@ pub fn is_archive(path: &Path) -> bool {
 }
 
 /// Copies the keys that `incoming` is about to overwrite. They may be the only ones that decrypt some store.
-pub fn keep_replaced_keys(host: &Host, incoming: &sealed::Files) -> anyhow::Result<()> {
-    let directory = place("replaced").with_extension("");
+pub fn keep_replaced_keys(host: &Host, incoming: &shared_keys::Files) -> anyhow::Result<()> {
+    let directory = new_path("replaced").with_extension("");
     for (name, new) in host.secrets().iter().filter_map(|name| incoming.get_key_value(name)) {
-        if let Some(old) = files::salvage(&paths::etc(name))?.filter(|old| old != new) {
+        if let Some(old) = files::read_lossy(&paths::etc(name))?.filter(|old| old != new) {
             let copy = directory.join(name.trim_start_matches('/'));
             files::write(&copy, &old, PRIVATE)?;
             eprintln!(
@@ -199,14 +199,14 @@ fn entry<T>(
 }
 
 /// Reads the host's configuration and the keys from a backup, but not the snapshot.
-pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
+pub fn open(backup: &Path) -> anyhow::Result<(Host, shared_keys::Files)> {
     let text = |name: &str| {
         let mut text = String::new();
         entry(backup, name.trim_start_matches('/'), |entry| Ok(entry.read_to_string(&mut text)?))
             .map(|_| (name.to_owned(), text))
     };
     let host: Host = serde_json::from_str(&text(HOST)?.1)?;
-    // Earlier releases did not save this one.
+    // Backups of earlier releases lack a custom encryption configuration.
     let is_there = |name: &&String| host.api_flag("encryption-provider-config") != Some(name) || text(name).is_ok();
     let secrets = host.secrets().iter().filter(is_there).map(|name| text(name)).collect::<anyhow::Result<_>>()?;
     Ok((host, secrets))
@@ -218,15 +218,15 @@ fn digest(backup: &Path) -> anyhow::Result<String> {
 
 /// Verifies the snapshot before a restore writes anything. A snapshot ends with the SHA-256 of its contents.
 pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
-    check_sum(backup, SNAPSHOT)
+    verify_checksum(backup, SNAPSHOT)
 }
 
-fn check_sum(backup: &Path, name: &str) -> anyhow::Result<()> {
+fn verify_checksum(backup: &Path, name: &str) -> anyhow::Result<()> {
     entry(backup, name, |entry| {
-        let (length, mut said) = (entry.size().saturating_sub(digest::SHA256_OUTPUT_LEN as u64), Vec::new());
+        let (length, mut stored) = (entry.size().saturating_sub(digest::SHA256_OUTPUT_LEN as u64), Vec::new());
         let found = sha256(entry.by_ref().take(length))?;
-        entry.read_to_end(&mut said)?;
-        anyhow::ensure!(found.as_ref() == said, "checksum mismatch: the snapshot is truncated or corrupt");
+        entry.read_to_end(&mut stored)?;
+        anyhow::ensure!(found.as_ref() == stored, "checksum mismatch: the snapshot is truncated or corrupt");
         Ok(())
     })
 }
@@ -235,11 +235,11 @@ pub fn begin_restore(backup: &Path) -> anyhow::Result<()> {
     files::write(paths::RESTORING.as_ref(), &digest(backup)?, PRIVATE)
 }
 
-/// Writes the missing [`belongings`]: either the static pod manifests, or all others.
+/// Writes the missing [`user_files`]: either the static pod manifests, or all others.
 pub fn restore_files(backup: &Path, manifests: bool) -> anyhow::Result<()> {
     for entry in tar::Archive::new(File::open(backup)?).entries_with_seek()? {
         let mut entry = entry?;
-        let path = entry.path()?.strip_prefix(BELONGINGS).map(|rest| Path::new("/").join(rest));
+        let path = entry.path()?.strip_prefix(USER_FILES).map(|rest| Path::new("/").join(rest));
         let is_due = |path: &PathBuf| !path.exists() && path.starts_with(paths::etc("manifests")) == manifests;
         if let Some(path) = path.ok().filter(is_due) {
             // A symlink may have outlasted its directory.
@@ -256,7 +256,7 @@ pub fn restore_files(backup: &Path, manifests: bool) -> anyhow::Result<()> {
 /// Whether this host's cluster data comes only from an interrupted restore of this same backup.
 pub fn is_half_restored(backup: &Path) -> anyhow::Result<bool> {
     let Some(begun) = files::read(paths::RESTORING.as_ref())? else { return Ok(false) };
-    Ok(begun == digest(backup)? && Shared::known()?.servers.len() <= 1)
+    Ok(begun == digest(backup)? && ClusterState::cached()?.servers.len() <= 1)
 }
 
 /// Deletes what an interrupted restore has left. The directory stays, because it may be a disk of its own.
@@ -265,7 +265,7 @@ fn clear_partial_store() -> anyhow::Result<()> {
         return Ok(());
     }
     anyhow::ensure!(
-        !Shared::is_cached(),
+        !ClusterState::is_cached(),
         "{} holds a store that has run since the restore began: to discard it, run `kubeadm reset`",
         paths::STORE
     );
@@ -288,13 +288,13 @@ pub fn lease_marker(backup: &Path, prefix: &str) -> anyhow::Result<Option<Marker
 }
 
 /// Returns the `kubeadm-config` of a backup, unless its ConfigMaps are encrypted.
-pub fn cluster(host: &Host, backup: &Path) -> anyhow::Result<Option<Shared>> {
+pub fn cluster(host: &Host, backup: &Path) -> anyhow::Result<Option<ClusterState>> {
     let key = format!("{}/configmaps/kube-system/kubeadm-config", lease_store::prefix(host));
     let value = verify::value(&verify::revisions(backup, SNAPSHOT)?, key.as_bytes());
-    Ok(value.and_then(|value| Shared::of(&serde_json::from_slice(&value).ok()?).ok()))
+    Ok(value.and_then(|value| ClusterState::of(&serde_json::from_slice(&value).ok()?).ok()))
 }
 
-/// Requires the Lease store that the backup refers to. One that survived is kept, since its Leases are newer.
+/// Fails unless the Lease store that the backup refers to is ready. One that survived is kept: its Leases are newer.
 fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()> {
     let Some(store) = lease_store::separate(host)? else { return Ok(()) };
     let prefix = lease_store::prefix(host);
@@ -323,16 +323,16 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     let bump = revision_bump();
     check_lease_store(host, backup, bump)?;
     clear_partial_store()?;
-    files::write_with(&scratch(), PRIVATE, |file| {
+    files::write_with(&scratch_path(), PRIVATE, |file| {
         entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
     })?;
     let mut args =
         daemons::of(host).next().context("internal error: kube-store is not configured on this host")?.args(host)?;
     args.push(format!("--initial-cluster={}={}", host.name(), daemons::peer_url(host)));
-    args.extend(["restore".to_owned(), scratch().display().to_string()]);
+    args.extend(["restore".to_owned(), scratch_path().display().to_string()]);
     args.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
     let restored = system::run(&format!("{CURRENT}/kube-store"), &args);
-    files::remove(scratch()).and(restored.map(drop))
+    files::remove(scratch_path()).and(restored.map(drop))
 }
 
 #[cfg(test)]
@@ -345,7 +345,7 @@ mod tests {
         let [link, dir, backup] = ["link", "dir", "backup.tar"].map(|name| root.path().join(name));
         files::write(&dir.join("own"), "text", PRIVATE)?;
         std::os::unix::fs::symlink("dir", &link)?;
-        append_own(&mut tar::Builder::new(File::create(&backup)?), &link.join("own"))?;
+        append_user_file(&mut tar::Builder::new(File::create(&backup)?), &link.join("own"))?;
         std::fs::remove_dir_all(&dir)?;
         restore_files(&backup, true)?;
         assert!(!dir.exists(), "it is no static pod manifest");

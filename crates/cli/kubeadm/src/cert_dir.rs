@@ -67,8 +67,8 @@ pub fn clear(host: &Host) -> anyhow::Result<()> {
 /// Unless the host is known to have `our_store`, a symlink at `etcd` may lead to the keys of an external etcd.
 fn remove_keys(dir: &Path, host: &Host, our_store: bool) -> anyhow::Result<()> {
     let leaves = host.wanted(&Servers::new()).certificates.into_iter().map(|one| one.path);
-    let authorities = host.authorities().into_iter().map(|ca| ca.path().to_owned());
-    let pairs = leaves.chain(authorities.filter(|_| host.is_control_plane));
+    let cas = host.authorities().into_iter().map(|ca| ca.path().to_owned());
+    let pairs = leaves.chain(cas.filter(|_| host.is_control_plane));
     let names = pairs.flat_map(|name| ["crt", "key"].map(|end| format!("{name}.{end}")));
     let others: &[&str] = if host.is_control_plane { &["sa.key", "sa.pub"] } else { &["ca.crt"] };
     let is_ours = |name: &String| our_store || !name.starts_with("etcd/") || !dir.join("etcd").is_symlink();

@@ -14,7 +14,7 @@ use host_setup::{files, system};
 use crate::runtime;
 
 /// The directory into which the manifests of CNI plugins install their programs.
-pub const USUAL_DIR: &str = "/opt/cni/bin";
+pub const DEFAULT_DIR: &str = "/opt/cni/bin";
 /// The file that enables IPv4 forwarding at boot.
 pub const SYSCTL_FILE: &str = "/etc/sysctl.d/90-coxswain-forwarding.conf";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -45,7 +45,7 @@ pub fn use_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
     let config = with_dir(&files::text(CONTAINERD_CONFIG).context(fix.clone())?, old, dir);
     ensure!(config.contains(dir), fix);
     reconfigure(&config)?;
-    system::until(RESTART_DEADLINE, || runtime::version(socket))?;
+    system::retry(RESTART_DEADLINE, || runtime::version(socket))?;
     ensure!(includes(&runtime::cni_dirs(socket), dir), fix);
     Ok(())
 }

@@ -26,8 +26,8 @@ pub struct Daemon {
     flags: fn(&Host) -> (Flags, &[Arg]),
 }
 
-pub const KEEPER: &str = "kube-certs";
-pub const KEEPER_PORT: u16 = 10245;
+pub const CERTS_UNIT: &str = "kube-certs";
+pub const CERTS_PORT: u16 = 10245;
 pub const VIRTUAL_IP: &str = "kube-virtual-ip";
 pub const VIRTUAL_IP_PORT: u16 = 10246;
 pub const LOAD_BALANCER: &str = "kube-load-balancer";
@@ -35,7 +35,7 @@ pub const LOAD_BALANCER: &str = "kube-load-balancer";
 const ALL: [Daemon; 12] = [
     Daemon { name: "kube-store", runs_on: Host::has_store, port: 2379, flags: store },
     Daemon { name: "kube-apiserver", runs_on: |host| host.is_control_plane, port: 0, flags: apiserver },
-    Daemon { name: KEEPER, runs_on: |_| true, port: KEEPER_PORT, flags: |_| (Flags::default(), &[]) },
+    Daemon { name: CERTS_UNIT, runs_on: |_| true, port: CERTS_PORT, flags: |_| (Flags::default(), &[]) },
     Daemon {
         name: VIRTUAL_IP,
         runs_on: |host| host.is_control_plane && host.virtual_ip().is_some(),
@@ -82,7 +82,7 @@ pub fn all() -> Vec<&'static str> {
 impl Daemon {
     pub fn program(&self) -> &'static str {
         match self.name {
-            KEEPER | VIRTUAL_IP => "kubeadm",
+            CERTS_UNIT | VIRTUAL_IP => "kubeadm",
             LOAD_BALANCER => "kube-podnet",
             name => name,
         }
@@ -161,7 +161,7 @@ pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
-fn shared(host: &Host) -> daemon_flags::Cluster {
+fn common_flags(host: &Host) -> daemon_flags::Cluster {
     let networking = &host.cluster.networking;
     let has_ipv6 = networking.service_subnet.families().contains(&true);
     let kind = Kind::Kubeadm {
@@ -179,7 +179,7 @@ pub fn peer_url(host: &Host) -> String {
 }
 
 fn store(host: &Host) -> (Flags, &[Arg]) {
-    (shared(host).store(host.name(), STORE.as_ref(), [2379, 2380, 2381]), &host.cluster.etcd.local.extra_args)
+    (common_flags(host).store(host.name(), STORE.as_ref(), [2379, 2380, 2381]), &host.cluster.etcd.local.extra_args)
 }
 
 /// Returns the API server's store and client files, before `extraArgs` apply.
@@ -202,20 +202,20 @@ fn apiserver(host: &Host) -> (Flags, &[Arg]) {
         audit_log: AUDIT_LOG.into(),
         has_anonymous_flag: host.api_flag("anonymous-auth").is_some(),
     };
-    (shared(host).apiserver(host.address().port(), store, Some(&security)), &host.cluster.api_server.extra_args)
+    (common_flags(host).apiserver(host.address().port(), store, Some(&security)), &host.cluster.api_server.extra_args)
 }
 
 fn controller_manager(host: &Host) -> (Flags, &[Arg]) {
-    (shared(host).controller_manager(), &host.cluster.controller_manager.extra_args)
+    (common_flags(host).controller_manager(), &host.cluster.controller_manager.extra_args)
 }
 
 fn scheduler(host: &Host) -> (Flags, &[Arg]) {
-    (shared(host).scheduler(), &host.cluster.scheduler.extra_args)
+    (common_flags(host).scheduler(), &host.cluster.scheduler.extra_args)
 }
 
 fn kubelet(host: &Host) -> (Flags, &[Arg]) {
     let addresses = Vec::from_iter(host.addresses().map(|own| own.to_string())).join(",");
-    let flags = shared(host).kubelet(host.name(), &addresses, format!("{CURRENT}/kubelet.yaml").as_ref());
+    let flags = common_flags(host).kubelet(host.name(), &addresses, format!("{CURRENT}/kubelet.yaml").as_ref());
     (flags, &host.local.node_registration.kubelet_extra_args)
 }
 
@@ -225,7 +225,7 @@ pub fn kubelet_configuration(host: &Host) -> Value {
     let taint =
         host.is_control_plane.then(|| json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}));
     let mut all =
-        shared(host).kubelet_configuration(&node.name, address, dns, &node.cri_socket, &paths::etc("manifests"));
+        common_flags(host).kubelet_configuration(&node.name, address, dns, &node.cri_socket, &paths::etc("manifests"));
     all["registerWithTaints"] = node.taints.clone().unwrap_or_else(|| Vec::from_iter(taint)).into();
     if host.has_resolved {
         all["resolvConf"] = RESOLVED.into();
@@ -243,8 +243,8 @@ fn merge(ours: &mut Value, given: &Value) {
     match (ours, given) {
         (Value::Object(ours), Value::Object(given)) => {
             for (field, value) in given {
-                let is_open = value.is_null() || (value == "" && field == "containerRuntimeEndpoint");
-                if !is_open {
+                let is_unset = value.is_null() || (value == "" && field == "containerRuntimeEndpoint");
+                if !is_unset {
                     merge(ours.entry(field).or_insert(Value::Null), value);
                 }
             }
@@ -256,7 +256,7 @@ fn merge(ours: &mut Value, given: &Value) {
 /// Flags override kube-proxy's configuration file, so kubeadm omits those for which the user's file has a value.
 fn proxy(host: &Host) -> (Flags, &[Arg]) {
     let field = |name: &str| host.proxy[name].as_str().unwrap_or_default();
-    let flags = shared(host).proxy(host.name(), host.address().ip()).without(|flag| match flag {
+    let flags = common_flags(host).proxy(host.name(), host.address().ip()).without(|flag| match flag {
         "cluster-cidr" => !field("clusterCIDR").is_empty(),
         "healthz-bind-address" => !field("healthzBindAddress").is_empty(),
         // Installers write upstream's default into the file, which is no reason to ignore `monitoring`.
@@ -272,19 +272,19 @@ fn podnet(host: &Host) -> (Flags, &[Arg]) {
         Some(PodnetMode::Vxlan) => Some("vxlan"),
         Some(PodnetMode::Wireguard) => Some("wireguard"),
     };
-    (shared(host).podnet(host.name(), host.address().ip(), mode), &[])
+    (common_flags(host).podnet(host.name(), host.address().ip(), mode), &[])
 }
 
 fn load_balancer(host: &Host) -> (Flags, &[Arg]) {
-    (shared(host).load_balancer(host.name(), host.address().ip()), &[])
+    (common_flags(host).load_balancer(host.name(), host.address().ip()), &[])
 }
 
 fn dns(host: &Host) -> (Flags, &[Arg]) {
-    (shared(host).dns(), &host.cluster.dns.extra_args)
+    (common_flags(host).dns(), &host.cluster.dns.extra_args)
 }
 
 fn metrics(host: &Host) -> (Flags, &[Arg]) {
-    (shared(host).metrics(), &[])
+    (common_flags(host).metrics(), &[])
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::config::Host;
-use crate::{addons, paths, shared};
+use crate::{addons, cluster_state, paths};
 
 /// The files, in the order in which their writes are repeated.
 pub const FILES: [&str; 6] = [
@@ -79,21 +79,21 @@ impl Write {
         }
     }
 
-    fn make(&self, api: &Api, host: &Host) -> anyhow::Result<()> {
+    fn send(&self, api: &Api, host: &Host) -> anyhow::Result<()> {
         match self {
-            Self::RestoredConfig { backup_epoch } if shared::epoch(api)? != *backup_epoch => Ok(()),
-            Self::RestoredConfig { .. } => shared::initialize(api, host),
-            Self::Config => shared::finish_upload(api),
-            Self::ConfigFormat => shared::upgrade_format(api),
-            Self::ServerAddress => shared::set_server(api, host.name(), Some(host.address())),
+            Self::RestoredConfig { backup_epoch } if cluster_state::epoch(api)? != *backup_epoch => Ok(()),
+            Self::RestoredConfig { .. } => cluster_state::initialize(api, host),
+            Self::Config => cluster_state::finish_upload(api),
+            Self::ConfigFormat => cluster_state::upgrade_format(api),
+            Self::ServerAddress => cluster_state::set_server(api, host.name(), Some(host.address())),
             Self::NodeLabels => label_node(api, host),
             Self::Addons(options) => addons::sync(api, host, *options),
         }
     }
 
     /// Makes the write, or defers it if it is refused. Other errors are retried until `timeout`.
-    pub fn make_or_defer(self, host: &Host, timeout: Duration) -> anyhow::Result<()> {
-        self.clone().defer_if_refused(host, timeout, &|api| self.make(api, host))
+    pub fn write_or_defer(self, host: &Host, timeout: Duration) -> anyhow::Result<()> {
+        self.clone().defer_if_refused(host, timeout, &|api| self.send(api, host))
     }
 
     /// Runs `work`, and defers this write, which completes it, if that is refused.
@@ -104,7 +104,7 @@ impl Write {
         work: &dyn Fn(&Api) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let limit = if matches!(self, Self::Addons(options) if options.is_new) { LONG_LIMIT } else { STEP_LIMIT };
-        let refused = system::until(timeout, || Refused::catch(work(&host.api()?.with_write_limit(limit))))?;
+        let refused = system::retry(timeout, || Refused::catch(work(&host.api()?.with_write_limit(limit))))?;
         let Some(refused) = refused else { return files::remove(self.path()) };
         eprintln!(
             "warning: could not update {}: {refused}\nkube-certs repeats this update until admission accepts it, \
@@ -119,7 +119,7 @@ impl Write {
 fn label_node(api: &Api, host: &Host) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{}", host.name());
     if api.find(&path)?.is_none()
-        && let Some(refused) = rest::refusal_of_kubelet(Api::by(&paths::etc("kubelet.conf"))?, host.name())
+        && let Some(refused) = rest::refusal_of_kubelet(Api::from_file(&paths::etc("kubelet.conf"))?, host.name())
     {
         return Err(refused.into());
     }
@@ -147,7 +147,7 @@ pub fn check(_: &Host) -> anyhow::Result<String> {
 /// Repeats one write, if it is deferred.
 fn repeat(name: &str, host: &Host) -> anyhow::Result<()> {
     let Some(Record { write, .. }) = load(name)? else { return Ok(()) };
-    write.make(&host.api()?.with_write_limit(LONG_LIMIT), host)?;
+    write.send(&host.api()?.with_write_limit(LONG_LIMIT), host)?;
     tracing::info!(update = write.describe(), "completed a deferred update");
     files::remove(write.path())
 }

@@ -69,7 +69,7 @@ fn timeout(text: &str) -> anyhow::Result<Duration> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum When {
-    Before,
+    BeforeSetup,
     Always,
     Running,
 }
@@ -115,13 +115,18 @@ const CHECKS: &[Check] = &[
     check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
     check(
         "VirtualIPSubnet",
-        When::Before,
+        When::BeforeSetup,
         |host| crate::virtual_ip::check_subnet(host).map(|()| String::new()),
         "put the virtual IP and all control-plane nodes on one link; `init` and `restore` accept --virtual-ip",
     ),
-    check("Configuration", When::Before, component_configs, "correct the field in the kubeadm configuration"),
-    check("Ports", When::Before, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),
-    check("DirAvailable", When::Before, no_data, "if the data is no longer needed, delete it with `kubeadm reset`"),
+    check("Configuration", When::BeforeSetup, component_configs, "correct the field in the kubeadm configuration"),
+    check("Ports", When::BeforeSetup, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),
+    check(
+        "DirAvailable",
+        When::BeforeSetup,
+        no_data,
+        "if the data is no longer needed, delete it with `kubeadm reset`",
+    ),
     check(
         "Recovery",
         When::Running,
@@ -307,8 +312,9 @@ pub fn preflight(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<
 /// Runs `kubeadm doctor`.
 pub fn run(host: Host, args: Args) -> anyhow::Result<()> {
     let Args { kubeconfig, namespace, no_pods, timeout } = args;
-    let given =
-        kubeconfig.map(|path| Api::by(&path).with_context(|| format!("cannot use {}", path.display()))).transpose()?;
+    let given = kubeconfig
+        .map(|path| Api::from_file(&path).with_context(|| format!("cannot use {}", path.display())))
+        .transpose()?;
     let settings = probe::Settings {
         namespace,
         node: host.name().to_owned(),
@@ -333,7 +339,7 @@ pub fn run(host: Host, args: Args) -> anyhow::Result<()> {
     runner::run(checks, timeout, Show::All, |_| false, &mut std::io::stdout())
 }
 
-/// Upstream has a check for each port and directory: `Port-6443`, `DirAvailable--var-lib-etcd`.
+/// Whether a value of `--ignore-preflight-errors` names a check. Upstream's names have a suffix, as in `Port-6443`.
 fn is_named(check: &str, given: &str) -> bool {
     let given = given.split('-').next().unwrap_or_default().to_lowercase();
     let is_alias = matches!((&*given, check), ("port", "Ports") | ("systemverification", "KernelFeatures"));
@@ -341,13 +347,16 @@ fn is_named(check: &str, given: &str) -> bool {
 }
 
 /// Fails with the list of faults, or returns `good` if there are none.
-fn none_of(faults: impl IntoIterator<Item = String>, good: impl Into<String>) -> anyhow::Result<String> {
+fn fail_on_any(faults: impl IntoIterator<Item = String>, good: impl Into<String>) -> anyhow::Result<String> {
     let faults = Vec::from_iter(faults);
     if faults.is_empty() { Ok(good.into()) } else { bail!(faults.join("; ")) }
 }
 
 fn root(_: &Host) -> anyhow::Result<String> {
-    none_of((!nix::unistd::geteuid().is_root()).then(|| "user is not running as root".to_owned()), "running as root")
+    fail_on_any(
+        (!nix::unistd::geteuid().is_root()).then(|| "user is not running as root".to_owned()),
+        "running as root",
+    )
 }
 
 fn systemd(_: &Host) -> anyhow::Result<String> {
@@ -360,7 +369,7 @@ fn programs(host: &Host) -> anyhow::Result<String> {
     // Another network add-on installs its own plugins.
     let socket = (!host.cluster.podnet.is_off()).then_some(host.local.node_registration.cri_socket.as_str());
     let plugins = host_setup::cni::problem(&socket.map(runtime::cni_dirs).unwrap_or_default());
-    none_of(missing.map(|name| format!("{name} is missing")).chain(plugins), "all required programs are installed")
+    fail_on_any(missing.map(|name| format!("{name} is missing")).chain(plugins), "all required programs are installed")
 }
 
 fn runtime(host: &Host) -> anyhow::Result<String> {
@@ -372,7 +381,7 @@ fn runtime(host: &Host) -> anyhow::Result<String> {
             .context("containerd uses the systemd cgroup driver, which requires D-Bus: run `apt install dbus`")?;
     }
     let missing = runtime::missing_programs(socket)?;
-    none_of(missing.iter().map(|program| format!("containerd cannot find {program}")), version)
+    fail_on_any(missing.iter().map(|program| format!("containerd cannot find {program}")), version)
 }
 
 /// Checks that systemd answers on the system D-Bus.
@@ -392,7 +401,7 @@ fn component_configs(host: &Host) -> anyhow::Result<String> {
 
 fn swap(host: &Host) -> anyhow::Result<String> {
     let is_on = files::text("/proc/swaps").is_ok_and(|table| table.lines().count() > 1);
-    none_of(
+    fail_on_any(
         (is_on && host.kubelet["failSwapOn"] != false).then(|| "swap is enabled".to_owned()),
         if is_on { "enabled, allowed by failSwapOn: false" } else { "disabled" },
     )
@@ -405,8 +414,11 @@ fn kernel(host: &Host) -> anyhow::Result<String> {
     }
     let expected =
         include_str!("../../../../deploy/kubeadm/cis.conf").lines().filter_map(|line| line.split_once(" = "));
-    let amiss = expected.filter(|(key, value)| sysctl(key).is_some_and(|found| found != *value));
-    none_of(amiss.map(|(key, value)| format!("sysctl {key} must be {value}")), "sysctls match protectKernelDefaults")
+    let mismatched = expected.filter(|(key, value)| sysctl(key).is_some_and(|found| found != *value));
+    fail_on_any(
+        mismatched.map(|(key, value)| format!("sysctl {key} must be {value}")),
+        "sysctls match protectKernelDefaults",
+    )
 }
 
 fn sysctl(key: &str) -> Option<String> {
@@ -420,14 +432,14 @@ fn named_files(host: &Host) -> anyhow::Result<String> {
     let named = args.iter().filter_map(|arg| Some(arg.split_once('=')?.1)).flat_map(|value| value.split(','));
     let all = BTreeSet::from_iter(named.filter(is_read));
     let missing = all.iter().filter(|path| !Path::new(path).exists());
-    none_of(missing.map(|path| format!("{path} is missing")), format!("all {} required files exist", all.len()))
+    fail_on_any(missing.map(|path| format!("{path} is missing")), format!("all {} required files exist", all.len()))
 }
 
 fn address(host: &Host) -> anyhow::Result<String> {
     let is_foreign = |ip: &std::net::IpAddr| ip.is_loopback() || TcpListener::bind((*ip, 0)).is_err();
     let foreign =
         host.addresses().filter(is_foreign).map(|ip| format!("{ip} is not a non-loopback address of this host"));
-    none_of(foreign, Vec::from_iter(host.addresses().map(|ip| ip.to_string())).join(", "))
+    fail_on_any(foreign, Vec::from_iter(host.addresses().map(|ip| ip.to_string())).join(", "))
 }
 
 /// Returns each daemon's name with the addresses at which it listens.
@@ -436,7 +448,7 @@ fn ports(host: &Host) -> Vec<(&'static str, [SocketAddr; 2])> {
     let peers = host.has_store().then(|| ("kube-store", at(2380)));
     let reached = |daemon: &daemons::Daemon| {
         let port = daemon.port(host);
-        let Some(health) = Health::of(daemon, host).filter(|health| health.usual.port() == port) else {
+        let Some(health) = Health::of(daemon, host).filter(|health| health.default_address.port() == port) else {
             return Some((daemon.name, at(port)));
         };
         let moved = health.address(&system::arguments(daemon.name).or_else(|| daemon.args(host).ok())?)?;
@@ -449,7 +461,7 @@ fn free_ports(host: &Host) -> anyhow::Result<String> {
     // kube-dns does not listen on loopback, which is left to the host's own resolver.
     let is_taken = |at: &[SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_served);
     let taken = ports(host).into_iter().filter(|(_, at)| is_taken(at));
-    none_of(taken.map(|(name, at)| format!("port {}, required by {name}, is in use", at[0].port())), "")
+    fail_on_any(taken.map(|(name, at)| format!("port {}, required by {name}, is in use", at[0].port())), "")
 }
 
 fn is_served(address: &SocketAddr) -> bool {
@@ -457,7 +469,7 @@ fn is_served(address: &SocketAddr) -> bool {
 }
 
 fn no_data(_: &Host) -> anyhow::Result<String> {
-    none_of((!files::is_empty(paths::STORE)).then(|| format!("{} is not empty", paths::STORE)), "")
+    fail_on_any((!files::is_empty(paths::STORE)).then(|| format!("{} is not empty", paths::STORE)), "")
 }
 
 pub fn units(host: &Host) -> anyhow::Result<String> {
@@ -466,7 +478,10 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
             .err()
             .map(|output| format!("{name} is{}", output.to_string().replace("systemctl:", "")))
     };
-    none_of(daemons::of(host).filter_map(|daemon| state(daemon.name)), format!("{} active", daemons::of(host).count()))
+    fail_on_any(
+        daemons::of(host).filter_map(|daemon| state(daemon.name)),
+        format!("{} active", daemons::of(host).count()),
+    )
 }
 
 fn release(host: &Host) -> anyhow::Result<String> {
@@ -483,7 +498,7 @@ fn release(host: &Host) -> anyhow::Result<String> {
 
 fn enabled(host: &Host) -> anyhow::Result<String> {
     let off = daemons::of(host).filter(|daemon| system::systemctl("is-enabled", &[daemon.name]).is_err());
-    none_of(off.map(|daemon| format!("{} is not enabled at boot", daemon.name)), "all units are enabled")
+    fail_on_any(off.map(|daemon| format!("{} is not enabled at boot", daemon.name)), "all units are enabled")
 }
 
 /// Asks the health endpoint of each running daemon that has one.
@@ -495,7 +510,7 @@ pub fn health(host: &Host) -> anyhow::Result<String> {
             Api::anonymous(&url).and_then(|server| server.with_timeout(REQUEST_TIMEOUT).get(health.path)).err()?;
         Some(format!("{}: {}", daemon.name, one_line(&format!("{error:#}"))))
     };
-    none_of(system::in_parallel(daemons::of(host), fault).into_iter().flatten(), "the daemons that run are healthy")
+    fail_on_any(system::in_parallel(daemons::of(host), fault).into_iter().flatten(), "the daemons that run are healthy")
 }
 
 /// Reduces the output of a health endpoint to the checks that failed.
@@ -505,16 +520,16 @@ fn one_line(output: &str) -> String {
 }
 
 fn listening(host: &Host) -> anyhow::Result<String> {
-    let silent = ports(host).into_iter().filter(|(_, at)| !at.iter().any(is_served));
-    none_of(
-        silent.map(|(name, at)| format!("{name} is not listening on port {}", at[0].port())),
+    let missing = ports(host).into_iter().filter(|(_, at)| !at.iter().any(is_served));
+    fail_on_any(
+        missing.map(|(name, at)| format!("{name} is not listening on port {}", at[0].port())),
         "all components are listening",
     )
 }
 
 pub fn node(host: &Host) -> anyhow::Result<String> {
     let node = host.api()?.get(&format!("/api/v1/nodes/{}", host.name()))?;
-    none_of((!has_condition(&node, "Ready")).then(|| format!("{} is not Ready", host.name())), "Ready")
+    fail_on_any((!has_condition(&node, "Ready")).then(|| format!("{} is not Ready", host.name())), "Ready")
 }
 
 /// Also fails on resource pressure, which does not keep a node from being Ready.
@@ -523,7 +538,7 @@ fn node_conditions(host: &Host) -> anyhow::Result<String> {
     let node = api.get(&format!("/api/v1/nodes/{name}"))?;
     let pressures = ["DiskPressure", "MemoryPressure", "PIDPressure"].into_iter().filter(|it| has_condition(&node, it));
     let unready = (!has_condition(&node, "Ready")).then(|| format!("{name} is not Ready"));
-    none_of(unready.into_iter().chain(pressures.map(|it| format!("{name} has {it}, and evicts pods"))), "Ready")
+    fail_on_any(unready.into_iter().chain(pressures.map(|it| format!("{name} has {it}, and evicts pods"))), "Ready")
 }
 
 fn disk_latency(host: &Host) -> anyhow::Result<String> {

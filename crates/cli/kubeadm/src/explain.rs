@@ -22,8 +22,8 @@ pub struct PodArgs {
 
 pub fn pod(args: &PodArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let asked = scheduler::explain::explain(&args.kubeconfig, args.config.as_deref(), &args.namespace, &args.name);
-    let explained = runtime.block_on(asked)?;
+    let request = scheduler::explain::explain(&args.kubeconfig, args.config.as_deref(), &args.namespace, &args.name);
+    let explained = runtime.block_on(request)?;
     let head = match &explained.node {
         Some(node) => format!("Pod {} is bound to node {node}. If it were scheduled now:", args.name),
         None => format!("Pod {} is not scheduled.", args.name),
@@ -49,24 +49,24 @@ pub fn decision(args: &DecisionArgs) -> anyhow::Result<()> {
 
 fn text(head: String, explanation: &Explanation) -> String {
     let mut lines = vec![head];
-    let said = |(plugin, why): &Reason| format!("{plugin}: {why}");
-    lines.extend(explanation.anywhere.iter().map(|objection| format!("all nodes  {}", said(objection))));
-    let widest = explanation.nodes.iter().map(|opinion| opinion.node.len()).max().unwrap_or(0);
-    for opinion in &explanation.nodes {
-        let (mark, verdict) = match (&opinion.against[..], &opinion.scores[..]) {
+    let describe = |(plugin, why): &Reason| format!("{plugin}: {why}");
+    lines.extend(explanation.anywhere.iter().map(|reason| format!("all nodes  {}", describe(reason))));
+    let widest = explanation.nodes.iter().map(|result| result.node.len()).max().unwrap_or(0);
+    for result in &explanation.nodes {
+        let (mark, verdict) = match (&result.against[..], &result.scores[..]) {
             ([], []) => ("-".to_owned(), Vec::new()),
-            ([], _) => (opinion.total().to_string(), vec![scores(opinion)]),
-            (against, _) => ("no".to_owned(), against.iter().map(said).collect()),
+            ([], _) => (result.total().to_string(), vec![scores(result)]),
+            (against, _) => ("no".to_owned(), against.iter().map(describe).collect()),
         };
-        let all = Vec::from_iter(verdict.into_iter().chain(opinion.remarks.iter().map(said)));
+        let all = Vec::from_iter(verdict.into_iter().chain(result.remarks.iter().map(describe)));
         let why = format!("{mark:<5} {}", all.join("; "));
-        lines.push(format!("{:<widest$}  {why}", opinion.node));
+        lines.push(format!("{:<widest$}  {why}", result.node));
     }
     lines.join("\n") + "\n"
 }
 
-fn scores(opinion: &NodeResult) -> String {
-    let parts: Vec<String> = opinion.scores.iter().map(|(plugin, score)| format!("{plugin} {score}")).collect();
+fn scores(result: &NodeResult) -> String {
+    let parts: Vec<String> = result.scores.iter().map(|(plugin, score)| format!("{plugin} {score}")).collect();
     parts.join(", ")
 }
 
@@ -76,16 +76,16 @@ mod tests {
 
     #[test]
     fn nodes_line_up() {
-        let opinion = |node: &str, against: Vec<Reason>, scores| NodeResult {
+        let result = |node: &str, against: Vec<Reason>, scores| NodeResult {
             node: node.into(),
             against,
             scores,
             ..NodeResult::default()
         };
         let nodes = vec![
-            opinion("a", vec![], vec![("NodeResourcesFit", 60), ("ImageLocality", 7)]),
-            opinion("long", vec![("TaintToleration", "node(s) had untolerated taint(s)".into())], vec![]),
-            NodeResult { remarks: vec![("nominatedNodeName", "not looked at".into())], ..opinion("b", vec![], vec![]) },
+            result("a", vec![], vec![("NodeResourcesFit", 60), ("ImageLocality", 7)]),
+            result("long", vec![("TaintToleration", "node(s) had untolerated taint(s)".into())], vec![]),
+            NodeResult { remarks: vec![("nominatedNodeName", "not looked at".into())], ..result("b", vec![], vec![]) },
         ];
         let explanation = Explanation { anywhere: vec![], nodes };
         let expected = "web has no node.\n\

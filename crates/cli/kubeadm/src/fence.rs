@@ -15,16 +15,16 @@ use host_setup::{files, system};
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
-use crate::daemons::{self, KEEPER};
+use crate::daemons::{self, CERTS_UNIT};
 use crate::node_addresses;
 use crate::paths::{DOWNTIMES, STORE, SUPERSEDED};
-use crate::shared::Shared;
 use crate::store_recovery::fence::{self, Downtimes, OwnMember, Peers};
 use crate::store_recovery::{quorum, rebuild};
 
 const PERIOD: Duration = Duration::from_secs(2);
-/// Listing Nodes, and saving a downtime that goes on, happen once in so many periods.
+/// Nodes are listed, and an ongoing downtime is saved, only once in this number of periods.
 const SLOW_PERIODS: u8 = 5;
 
 pub fn is_set() -> bool {
@@ -42,7 +42,7 @@ pub fn watch(host: &Host) {
         return;
     }
     let (own, notifier) = (host.address().ip(), Arc::new(OnceLock::new()));
-    let (mut notices, found) = (Notices::new(host), notifier.clone());
+    let (mut notices, found) = (NoticeWatcher::new(host), notifier.clone());
     // Before the store starts and writes to its log again.
     notices.record_downtime(true);
     let (host, mut peers) = (host.clone(), Peers::default());
@@ -63,7 +63,7 @@ pub fn watch(host: &Host) {
 }
 
 /// Decides whether a notice comes from a host that has replaced this cluster, or from one that holds a trial copy.
-struct Notices {
+struct NoticeWatcher {
     host: Host,
     member: OwnMember,
     downtimes: Downtimes,
@@ -71,7 +71,7 @@ struct Notices {
     last_quorum: Timestamp,
 }
 
-impl Notices {
+impl NoticeWatcher {
     fn new(host: &Host) -> Self {
         let downtimes = Downtimes::parse(&files::text(DOWNTIMES).unwrap_or_default());
         Self {
@@ -106,7 +106,7 @@ impl Notices {
         (0..SLOW_PERIODS).cycle().find_map(|round| {
             std::thread::sleep(PERIOD);
             self.record_downtime(round == 0);
-            let known = Shared::known().ok()?;
+            let known = ClusterState::cached().ok()?;
             let applies = |(time, sender): &(Timestamp, IpAddr)| {
                 self.downtimes.include(*time)
                     || (round == 0 && has_workers(&self.host, &known, *sender).unwrap_or(false))
@@ -123,16 +123,16 @@ fn last_write() -> Option<Timestamp> {
 }
 
 /// Whether this cluster's workers have moved to a restored one at `sender`, as they do while this node is partitioned.
-fn has_workers(host: &Host, known: &Shared, sender: IpAddr) -> anyhow::Result<bool> {
+fn has_workers(host: &Host, known: &ClusterState, sender: IpAddr) -> anyhow::Result<bool> {
     let (restored, nodes) = (host.api_at((sender, host.address().port()).into())?, "/api/v1/nodes?resourceVersion=0");
-    if !Shared::fetch(&restored)?.is_restored_since(known) {
+    if !ClusterState::fetch(&restored)?.is_restored_since(known) {
         return Ok(false);
     }
     let there = restored.list(nodes)?;
     Ok(most_workers_moved(&host.api_at(host.address())?.list(nodes)?, &there))
 }
 
-/// A copy has a later heartbeat than its origin only from a worker that has connected to it. Both times are the worker's.
+/// A worker has moved if its heartbeat is later in the restored cluster. Both times come from the worker's own clock.
 fn most_workers_moved(here: &[Value], there: &[Value]) -> bool {
     let heartbeat = |node: &Value| {
         let ready = each(&node["status"]["conditions"]).find(|condition| condition["type"] == "Ready")?;
@@ -150,8 +150,8 @@ fn most_workers_moved(here: &[Value], there: &[Value]) -> bool {
 fn enforce(host: &Host, peers: &mut Peers, notifier: Option<IpAddr>) -> anyhow::Result<()> {
     let mut recorded = Ok(());
     if !is_set() {
-        // Not the former servers: a host that was removed must not be able to stop the cluster.
-        let known = Shared::known().unwrap_or_default();
+        // Former servers are not asked: a host that was removed must not be able to stop the cluster.
+        let known = ClusterState::cached().unwrap_or_default();
         let servers = known.servers.values().map(|server| server.ip());
         let ask = || peers.successor(host.address().ip(), known.epoch.parse().ok()?, servers);
         let Some(successor) = notifier.or_else(ask) else { return Ok(()) };
@@ -160,13 +160,13 @@ fn enforce(host: &Host, peers: &mut Peers, notifier: Option<IpAddr>) -> anyhow::
     }
     tracing::error!(file = SUPERSEDED, "the cluster was recovered without this node; stopping all units");
     let mut units = daemons::names(host);
-    units.retain(|unit| *unit != KEEPER);
+    units.retain(|unit| *unit != CERTS_UNIT);
     // If the disk is full, this unit has to stay and repeat the stop.
-    units.extend(recorded.is_ok().then_some(KEEPER));
+    units.extend(recorded.is_ok().then_some(CERTS_UNIT));
     system::systemctl("stop --no-block", &units).and(recorded)
 }
 
-fn other_servers(host: &Host, old: &Shared) -> Vec<IpAddr> {
+fn other_servers(host: &Host, old: &ClusterState) -> Vec<IpAddr> {
     old.servers.values().map(|server| server.ip()).filter(|ip| *ip != host.address().ip()).collect()
 }
 
@@ -184,7 +184,7 @@ fn is_copy(host: &Host, others: &[IpAddr]) -> anyhow::Result<bool> {
 
 /// Fails if a restore on this host would fence a running cluster, or take its address. Its backup, which is of the host
 /// `saved`, lacks the nodes that joined later.
-pub fn before_restore(host: &Host, saved: &Host, old: &Shared) -> anyhow::Result<()> {
+pub fn before_restore(host: &Host, saved: &Host, old: &ClusterState) -> anyhow::Result<()> {
     let own = host.address().ip();
     let mut others = quorum::callers(own);
     others.extend(other_servers(host, old));
@@ -206,12 +206,12 @@ fn check_copy_address(host: &Host, saved: &Host) -> anyhow::Result<()> {
 }
 
 /// Whether the cluster of a backup has a quorum without this host.
-pub fn is_running(host: &Host, old: &Shared) -> bool {
+pub fn is_running(host: &Host, old: &ClusterState) -> bool {
     quorum::live_members(&other_servers(host, old)).is_some()
 }
 
 /// Fences the other control-plane nodes of the backup that this host has just restored, unless they have a quorum.
-pub fn after_restore(host: &Host, old: &Shared) -> anyhow::Result<()> {
+pub fn after_restore(host: &Host, old: &ClusterState) -> anyhow::Result<()> {
     let others = other_servers(host, old);
     if is_copy(host, &others)? {
         eprintln!(

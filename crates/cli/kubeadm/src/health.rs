@@ -4,14 +4,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::config::Host;
-use crate::daemons::{Daemon, KEEPER, LOAD_BALANCER, VIRTUAL_IP};
+use crate::daemons::{CERTS_UNIT, Daemon, LOAD_BALANCER, VIRTUAL_IP};
 
 const SECURE: &[&str] = &["bind-address", "secure-port"];
 const METRICS: &[&str] = &["metrics-bind-address"];
 
 pub struct Health {
     scheme: &'static str,
-    pub usual: SocketAddr,
+    pub default_address: SocketAddr,
     pub path: &'static str,
     /// The flags that change the address. They override the `fields` of the daemon's configuration file.
     flags: &'static [&'static str],
@@ -23,7 +23,7 @@ impl Health {
         let own = daemon.port(host);
         let (scheme, port, path, flags, fields): (_, _, _, &[_], &[_]) = match daemon.name {
             "kube-controller-manager" | "kube-scheduler" | "kube-metrics" => ("https", own, "/readyz", SECURE, &[]),
-            KEEPER | VIRTUAL_IP => ("http", own, "/readyz", &[], &[]),
+            CERTS_UNIT | VIRTUAL_IP => ("http", own, "/readyz", &[], &[]),
             "kube-podnet" | LOAD_BALANCER => ("http", own, "/readyz", METRICS, &[]),
             "kube-dns" => ("http", 9153, "/readyz", METRICS, &[]),
             "kube-proxy" => ("http", own, "/livez", &["healthz-bind-address"], &[&host.proxy["healthzBindAddress"]]),
@@ -40,7 +40,7 @@ impl Health {
             field.as_u64().map(|port| port.to_string()).or(field.as_str().map(str::to_owned))
         };
         let fields = fields.iter().filter_map(text).filter(|value| !value.is_empty()).collect();
-        Some(Self { scheme, usual: (Ipv4Addr::LOCALHOST, port).into(), path, flags, fields })
+        Some(Self { scheme, default_address: (Ipv4Addr::LOCALHOST, port).into(), path, flags, fields })
     }
 
     /// Returns the endpoint of a daemon with these arguments, or `None` if they disable it.
@@ -49,7 +49,7 @@ impl Health {
         let given =
             |flag: &&str| words.windows(2).rfind(|two| two[0].strip_prefix("--") == Some(flag)).map(|two| two[1]);
         let value = self.fields.iter().map(String::as_str).chain(self.flags.iter().filter_map(given));
-        let mut at = value.fold(self.usual, with_override);
+        let mut at = value.fold(self.default_address, with_override);
         if at.ip().is_unspecified() {
             at.set_ip(Ipv4Addr::LOCALHOST.into());
         }

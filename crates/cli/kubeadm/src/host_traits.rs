@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use host_setup::rest::Api;
 use version_move::Settings;
 
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Servers};
 use crate::plan::Plan;
-use crate::shared::Shared;
 use crate::step::Step;
 use crate::{daemons, doctor};
 
@@ -25,7 +25,7 @@ impl version_move::Host for Host {
     }
 
     fn api_servers(&self, api: &Api) -> anyhow::Result<Servers> {
-        Ok(Shared::fetch(api)?.servers)
+        Ok(ClusterState::fetch(api)?.servers)
     }
 
     fn settings(&self) -> Settings {

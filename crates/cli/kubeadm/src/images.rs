@@ -67,7 +67,7 @@ pub fn is_present_or_pulled(socket: &str, name: &str) -> bool {
     RUNTIME.block_on(is_available(socket, name, ADD_ON_PULL_TIMEOUT)).unwrap_or(false)
 }
 
-/// Another image cannot stand in for a custom sandbox program, or for a digest.
+/// Whether our `pause` may replace the image. It cannot replace a custom sandbox program, or match a digest.
 fn is_pause(name: &str) -> bool {
     name.rsplit('/').next().is_some_and(|last| last.starts_with("pause:") && !last.contains('@'))
 }

@@ -9,7 +9,7 @@
 
 mod old_servers;
 mod plan;
-mod side;
+mod store;
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use apiserver_storage::store::lease_location::Marker;
 use host_setup::lease_override;
 
 use self::plan::{Action, CANCELLED};
-use self::side::{Claim, Side};
+use self::store::{Claim, LeaseStore};
 use crate::config::{External, Host};
 use crate::lease_store;
 
@@ -107,7 +107,7 @@ impl MoveLeases {
     }
 
     /// Returns the source and the target.
-    async fn open(&self) -> anyhow::Result<(Side, Side)> {
+    async fn open(&self) -> anyhow::Result<(LeaseStore, LeaseStore)> {
         let (main, prefix) = if self.etcd_servers.is_empty() {
             let host = Host::control_plane().context("--etcd-servers is required outside a control-plane node")?;
             (lease_store::main(&host), lease_store::prefix(&host))
@@ -118,16 +118,16 @@ impl MoveLeases {
             (External { endpoints: self.etcd_servers.clone(), ca_file, cert_file, key_file }, prefix)
         };
         let separate = External { endpoints: [&self.to[..], &self.from].concat(), ..main.clone() };
-        let (main, separate) = (Side::open(&main, &prefix).await?, Side::open(&separate, &prefix).await?);
+        let (main, separate) = (LeaseStore::open(&main, &prefix).await?, LeaseStore::open(&separate, &prefix).await?);
         ensure!(main.state.is_main, "the main store contains no cluster under {prefix}");
         ensure!(!separate.state.is_main, "--to and --from must name the separate store, not a cluster's main store");
         Ok(if self.to.is_empty() { (separate, main) } else { (main, separate) })
     }
 
-    async fn transfer(&self, source: &mut Side, target: &mut Side, action: Action) -> anyhow::Result<()> {
+    async fn transfer(&self, source: &mut LeaseStore, target: &mut LeaseStore, action: Action) -> anyhow::Result<()> {
         // Most of the raising happens here, while the Leases are still served.
         self.raise(source, target).await?;
-        // An earlier run may yet freeze the source with its ID, so keep that. Rewriting the claim locks that run out.
+        // An earlier run may still freeze the source, so its ID is reused. Rewriting the claim fails its later writes.
         let id = target.state.open_claim().map_or_else(|| format!("{:032x}", rand::random::<u128>()), str::to_owned);
         target.write(None, Claim::Set(id.clone()), Vec::new()).await?;
         let freeze_and_copy = async {
@@ -154,13 +154,13 @@ impl MoveLeases {
         target.write(Some(Marker::Active(id)), Claim::Remove, Vec::new()).await.context(INTERRUPTED)
     }
 
-    async fn raise(&self, source: &Side, target: &mut Side) -> anyhow::Result<()> {
+    async fn raise(&self, source: &LeaseStore, target: &mut LeaseStore) -> anyhow::Result<()> {
         if self.allow_lower_revision { Ok(()) } else { target.raise_revision(source.revision().await?).await }
     }
 }
 
 /// Ends an unfinished move. Its claim is revoked first, so that no other run can still complete it.
-async fn cancel(frozen: &mut Side, claimed: &mut Side, id: String) -> anyhow::Result<()> {
+async fn cancel(frozen: &mut LeaseStore, claimed: &mut LeaseStore, id: String) -> anyhow::Result<()> {
     let (claim, copies) = (Claim::Set(format!("{CANCELLED}{id}")), claimed.delete_leases());
     claimed.write(Some(Marker::Moved(id.clone())), claim, vec![copies]).await?;
     frozen.write(Some(Marker::Active(id)), Claim::Keep, Vec::new()).await

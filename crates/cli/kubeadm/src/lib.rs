@@ -1,16 +1,17 @@
 //! Creates, joins, upgrades and resets clusters on hosts with systemd, and renews their certificates.
 //!
 //! A command builds a list of idempotent steps (`plan`), which are printed or run (`step`). The programs and flags that
-//! a host runs are in one directory (`release`). The state that all hosts share is stored in the cluster (`shared`).
+//! a host runs are in one directory (`release`). The state that all hosts share is stored in the cluster (`cluster_state`).
 
 mod addons;
 mod address_change;
 mod backup;
-mod belongings;
+mod ca_rotation;
 mod cert_dir;
 mod certs_daemon;
 mod cleanup;
 pub mod cli;
+mod cluster_state;
 mod cni_setup;
 mod component_configs;
 mod config;
@@ -35,16 +36,15 @@ mod release;
 mod removal;
 mod revocation;
 mod rollback;
-mod rotation;
 mod runtime;
 mod sa_rotation;
-mod sealed;
-mod shared;
+mod shared_keys;
 mod step;
 mod store_recovery;
 mod subnets;
 mod token;
 mod upgrade;
+mod user_files;
 mod virtual_ip;
 mod volumes;
 

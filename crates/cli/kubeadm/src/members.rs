@@ -7,12 +7,12 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use etcd_client::{Client, Member, MemberAddOptions};
 use host_setup::files::{self, PRIVATE};
-use host_setup::store_client::{self, TlsFiles, within};
+use host_setup::store_client::{self, TlsFiles, blocking};
 
+use crate::cluster_state::ClusterState;
 use crate::config::{External, Host};
 use crate::daemons::peer_url;
 use crate::paths::{self, PKI};
-use crate::shared::Shared;
 
 pub const CLIENT_PORT: u16 = 2379;
 pub const PEER_PORT: u16 = 2380;
@@ -33,7 +33,7 @@ pub fn connect_at(at: SocketAddr) -> anyhow::Result<Client> {
 
 /// Lists the members that the connected one knows. This needs no quorum.
 pub fn list(client: &mut Client) -> anyhow::Result<Vec<Member>> {
-    Ok(within(client.member_list())?.members().to_vec())
+    Ok(blocking(client.member_list())?.members().to_vec())
 }
 
 pub fn address(member: &Member) -> Option<IpAddr> {
@@ -72,8 +72,8 @@ impl Members {
     /// Writes a key, or deletes it.
     pub fn set(&mut self, key: &str, value: Option<&[u8]>) -> anyhow::Result<()> {
         match value {
-            Some(value) => within(self.0.put(key, value, None)).map(drop),
-            None => within(self.0.delete(key, None)).map(drop),
+            Some(value) => blocking(self.0.put(key, value, None)).map(drop),
+            None => blocking(self.0.delete(key, None)).map(drop),
         }
     }
 
@@ -94,10 +94,11 @@ impl Members {
              is permanently lost"
         );
         if let Some(before) = all.iter().find(|member| is_here(member)) {
-            within(self.0.member_remove(before.id()))?;
+            blocking(self.0.member_remove(before.id()))?;
         }
-        all =
-            within(self.0.member_add([&url], Some(MemberAddOptions::new().with_is_learner())))?.member_list().to_vec();
+        all = blocking(self.0.member_add([&url], Some(MemberAddOptions::new().with_is_learner())))?
+            .member_list()
+            .to_vec();
         let named = |member: &Member| match member.name() {
             _ if is_here(member) => format!("{name}={url}"),
             "" => format!("{:x}={}", member.id(), member.peer_urls().concat()),
@@ -109,13 +110,13 @@ impl Members {
     /// Gives the member with this host's name the host's peer URL.
     pub fn update_peer_url(&mut self, host: &Host) -> anyhow::Result<()> {
         let moved = self.list()?.into_iter().find(|member| member.name() == host.name() && !is_at(member, host));
-        moved.map_or(Ok(()), |member| within(self.0.member_update(member.id(), [peer_url(host)])).map(drop))
+        moved.map_or(Ok(()), |member| blocking(self.0.member_update(member.id(), [peer_url(host)])).map(drop))
     }
 
     pub fn promote(&mut self, host: &Host) -> anyhow::Result<()> {
         let own = self.list()?.into_iter().find(|member| is_at(member, host));
         match own.context("this host is not a store member: run `kubeadm reset` and join again")? {
-            learner if learner.is_learner() => within(self.0.member_promote(learner.id())).map(drop),
+            learner if learner.is_learner() => blocking(self.0.member_promote(learner.id())).map(drop),
             _ => Ok(()),
         }
     }
@@ -131,10 +132,10 @@ impl Members {
         self.remove_all(|member| is_at(member, host)).map(drop)
     }
 
-    fn remove_all(&mut self, is_meant: impl Fn(&Member) -> bool) -> anyhow::Result<bool> {
+    fn remove_all(&mut self, is_selected: impl Fn(&Member) -> bool) -> anyhow::Result<bool> {
         let mut all = self.list()?;
-        all.retain(is_meant);
-        all.iter().try_for_each(|member| within(self.0.member_remove(member.id())).map(drop))?;
+        all.retain(is_selected);
+        all.iter().try_for_each(|member| blocking(self.0.member_remove(member.id())).map(drop))?;
         Ok(!all.is_empty())
     }
 
@@ -145,7 +146,7 @@ impl Members {
 
 /// Connects to the store at any control-plane node except the named one.
 pub fn others(name: &str) -> anyhow::Result<Members> {
-    let servers = Shared::known()?.servers.into_iter().filter(|(other, _)| other != name);
+    let servers = ClusterState::cached()?.servers.into_iter().filter(|(other, _)| other != name);
     store_client::first_with_quorum(servers.map(|(_, at)| at.ip()), |ip| connect(*ip)).map(Members)
 }
 
@@ -155,14 +156,14 @@ pub fn has_left(host: &Host) -> bool {
 }
 
 /// Writes the `--initial-cluster` flags of this host's store.
-pub fn begin(members: &str, state: &str) -> anyhow::Result<()> {
+pub fn write_initial_cluster(members: &str, state: &str) -> anyhow::Result<()> {
     let text = format!("MEMBERS='--initial-cluster={members} --initial-cluster-state={state}'\n");
     files::write(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE)
 }
 
 /// Sets `--initial-cluster-state=existing`, so that a store that has lost its data does not start a new cluster. An
 /// empty store with the cluster's certificates would tell kubelets that there are no pods.
-pub fn never_found_again() -> anyhow::Result<()> {
+pub fn forbid_bootstrap() -> anyhow::Result<()> {
     let text = files::text(paths::STORE_MEMBERS)?.replace("state=new", "state=existing");
     files::ensure(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE).map(drop)
 }

@@ -34,8 +34,8 @@ pub const ADDRESSES: &str = "/opt/coxswain/addresses.json";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";
-/// The release that an unfinished upgrade or rollback started from.
-pub const LEFT: &str = "/opt/coxswain/left";
+/// The link to the release that an unfinished upgrade or rollback started from.
+pub const ORIGIN: &str = "/opt/coxswain/left";
 
 pub fn etc(file: &str) -> PathBuf {
     Path::new(ETC).join(file)

@@ -6,14 +6,14 @@ use anyhow::Context;
 use client::kubeconfig::Kubeconfig;
 
 use crate::backup::revoked::{self, Change};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Timeouts};
 use crate::daemons;
 use crate::paths::{self, CURRENT};
 use crate::release::Release;
-use crate::sealed::Files;
-use crate::shared::Shared;
+use crate::shared_keys::Files;
 use crate::step::Step;
-use crate::token::Grant;
+use crate::token::ValidatedToken;
 
 /// A list of phases, with subphases named `phase/part`. A phase without steps on this host is still a valid name.
 #[derive(Default)]
@@ -58,10 +58,10 @@ impl Plan {
         let is_exact = self.0.iter().any(|(phase, _)| *phase == named);
         let named = named.trim_end_matches("/all");
         self.check_known(named)?;
-        let is_meant = |phase: &str| if is_exact { phase == named } else { is_within(phase, named) };
-        let mut steps = self.0.iter().filter(|(phase, _)| is_meant(phase)).flat_map(|(_, steps)| steps);
+        let is_selected = |phase: &str| if is_exact { phase == named } else { is_within(phase, named) };
+        let mut steps = self.0.iter().filter(|(phase, _)| is_selected(phase)).flat_map(|(_, steps)| steps);
         let starts = steps.any(|step| matches!(step, Step::Start(_)));
-        self.0.retain(|(phase, _)| is_meant(phase) || (starts && *phase == "install"));
+        self.0.retain(|(phase, _)| is_selected(phase) || (starts && *phase == "install"));
         Ok(self)
     }
 
@@ -104,10 +104,10 @@ impl Plan {
         self.then(phase, [Step::Start(units.collect())]).then("wait-control-plane", [Step::AwaitApi])
     }
 
-    /// Adds a step that uploads to the API. The store must be serving by then, whatever phases were skipped, so it is
-    /// also marked as initialized.
+    /// Adds a step that uploads to the API. The store must be serving by then, whatever phases were skipped, so this
+    /// also forbids it to bootstrap a new cluster.
     fn upload(self, phase: &'static str, host: &Host, step: Step) -> Self {
-        self.then(phase, [step]).store(phase, host, [Step::NeverFoundAgain])
+        self.then(phase, [step]).store(phase, host, [Step::ForbidBootstrap])
     }
 
     /// Prepares the host for another CNI plugin, and loads the images of built-in pods. Failures are warnings.
@@ -137,18 +137,24 @@ impl Plan {
             .then("kubelet-start/wait", [Step::AwaitNode])
     }
 
-    pub fn init(self, host: &Host, release: Release, tokens: Vec<Grant>, certificate_key: Option<String>) -> Self {
-        self.then("preflight", (!host.has_store()).then_some(Step::ReachStore))
+    pub fn init(
+        self,
+        host: &Host,
+        release: Release,
+        tokens: Vec<ValidatedToken>,
+        certificate_key: Option<String>,
+    ) -> Self {
+        self.then("preflight", (!host.has_store()).then_some(Step::CheckExternalEtcd))
             .then("preflight", host.virtual_ip().map(|_| Step::CheckVirtualIp))
-            .then("certs", [Step::MakeAuthorities])
+            .then("certs", [Step::CreateCas])
             .then("kubeconfig", [Step::Certificates(None)])
             .install(release)
-            .store("etcd/local", host, [Step::FoundStore])
-            .then("control-plane", [Step::MakeEncryptionKey])
+            .store("etcd/local", host, [Step::BootstrapStore])
+            .then("control-plane", [Step::CreateEncryptionKey])
             .api("control-plane", host)
             .upload("upload-config", host, Step::InitCluster(false))
             .then("upload-certs", certificate_key.map(Step::UploadCerts))
-            .then("bootstrap-token", tokens.into_iter().map(Step::Token))
+            .then("bootstrap-token", tokens.into_iter().map(Step::CreateToken))
             .then("addon", [Step::Addons(true)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
@@ -157,26 +163,26 @@ impl Plan {
             .then("show-join-command", [])
     }
 
-    pub fn join(self, host: &Host, release: Release, shared: Shared, token: Kubeconfig) -> Self {
+    pub fn join(self, host: &Host, release: Release, shared: ClusterState, token: Kubeconfig) -> Self {
         let of_others = ["control-plane-prepare", "etcd-join", "wait-control-plane", "control-plane-join"];
         of_others
             .into_iter()
             .fold(self, |plan, phase| plan.then(phase, []))
-            .then("kubelet-start", [Step::Trust(shared), Step::Certificates(Some(Box::new(token)))])
+            .then("kubelet-start", [Step::TrustCa(shared), Step::Certificates(Some(Box::new(token)))])
             .install(release)
             .node(host)
     }
 
-    pub fn join_control_plane(self, host: &Host, release: Release, shared: Shared, secrets: Files) -> Self {
-        self.then("control-plane-prepare/download-certs", [Step::TakeSecrets(secrets)])
-            .then("control-plane-prepare/certs", [Step::Trust(shared), Step::Certificates(None)])
+    pub fn join_control_plane(self, host: &Host, release: Release, shared: ClusterState, secrets: Files) -> Self {
+        self.then("control-plane-prepare/download-certs", [Step::WriteSharedKeys(secrets)])
+            .then("control-plane-prepare/certs", [Step::TrustCa(shared), Step::Certificates(None)])
             .then("control-plane-prepare/kubeconfig", [])
             .install(release)
             .store("etcd-join", host, [Step::AddMember, Step::Start(vec!["kube-store"]), Step::PromoteMember])
             .api("control-plane-prepare/control-plane", host)
-            .upload("control-plane-join/announce", host, Step::Announce)
+            .upload("control-plane-join/announce", host, Step::RegisterApiServer)
             .node(host)
-            .then("control-plane-join/mark-control-plane", [Step::Announce, Step::MarkNode])
+            .then("control-plane-join/mark-control-plane", [Step::RegisterApiServer, Step::MarkNode])
             .then("control-plane-join/scheduled-backups", [Step::ScheduleBackups])
     }
 
@@ -185,10 +191,10 @@ impl Plan {
         let start_store = (host.has_store() && !revoked.is_empty()).then(|| Step::Start(vec!["kube-store"]));
         let revoke = start_store.into_iter().chain((!revoked.is_empty()).then_some(Step::Revoke(revoked)));
         self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])
-            .then("certs", [Step::TakeSecrets(secrets), Step::Certificates(None)])
+            .then("certs", [Step::WriteSharedKeys(secrets), Step::Certificates(None)])
             .store("etcd", host, [Step::CheckOldCluster(backup.to_owned())])
             .install(release)
-            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
+            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::BootstrapStore])
             .then(revoked::PHASE, revoke)
             .api("control-plane", host)
             .store("upload-config/fence", host, [Step::FenceOldCluster])
@@ -219,7 +225,7 @@ impl Plan {
             Self::default().then("switch", [Step::Link(CURRENT, to.to_owned()), Step::UpdateFirewall.best_effort()]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
-        let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
+        let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Disable(off))).pod_network("switch", host);
         plan.restart(&wanted).then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
@@ -250,8 +256,8 @@ impl Plan {
         host.cluster.has_address_pool().then(|| Step::WithdrawPool(flags).best_effort())
     }
 
-    pub fn take_back(host: &Host, left: &str) -> Self {
-        Self::default().then("upload-config", host.is_control_plane.then(|| Step::TakeBackConfig(left.to_owned())))
+    pub fn revert_config(host: &Host, release: &str) -> Self {
+        Self::default().then("upload-config", host.is_control_plane.then(|| Step::RevertConfig(release.to_owned())))
     }
 
     pub fn upgraded(host: &Host, uploads: bool) -> Self {
@@ -271,10 +277,10 @@ impl Plan {
         let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()
             .then("preflight", [])
-            .then("stop", [Step::Stop(fleet::UNITS.into()).best_effort()])
-            .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
+            .then("stop", [Step::Disable(fleet::UNITS.into()).best_effort()])
+            .then("stop", [Step::Stop(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
-            .then("cleanup-node", [Step::StopBackups.best_effort(), Step::Stop(daemons::all())])
+            .then("cleanup-node", [Step::StopBackups.best_effort(), Step::Disable(daemons::all())])
             // Verifying the backup may need a KMS plugin that runs as a pod.
             .then("cleanup-node/save-store", store.map(Step::SaveStore))
             .then("cleanup-node", [Step::RemovePods.best_effort()].into_iter().chain(keys.map(Step::SaveKeys)))
@@ -301,7 +307,7 @@ mod tests {
     fn init(host: &Host) -> Plan {
         let asked =
             crate::config::BootstrapToken { token: Some("abcdef.sesamesesamesesa".into()), ..Default::default() };
-        let grant = Grant::new(&asked, jiff::Timestamp::UNIX_EPOCH).expect("valid");
+        let grant = ValidatedToken::new(&asked, jiff::Timestamp::UNIX_EPOCH).expect("valid");
         Plan::default().init(
             host,
             Release::new(host, "/x".into(), "1").expect("a release"),

@@ -14,7 +14,7 @@ use host_setup::system;
 use self::state::{Links, State};
 use crate::config::Host;
 use crate::daemons;
-use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
+use crate::paths::{CURRENT, ORIGIN, PREVIOUS, RELEASES};
 
 #[derive(Clone, Debug)]
 pub struct Release {
@@ -111,7 +111,7 @@ pub fn current() -> anyhow::Result<String> {
 
 /// Reads the host's upgrade state from the symlinks and the running daemons.
 pub fn state(now: &Host) -> anyhow::Result<State> {
-    let links = Links { current: current()?, previous: target_of(PREVIOUS), left: target_of(LEFT) };
+    let links = Links { current: current()?, previous: target_of(PREVIOUS), origin: target_of(ORIGIN) };
     let mut running = daemons::of(now).filter_map(|daemon| system::running_directory(daemon.name, RELEASES.as_ref()));
     let stale = running.find(|name| *name != links.current).map(|name| (name.clone(), host(&name).is_ok()));
     Ok(State::of(links, stale))
@@ -135,10 +135,10 @@ pub fn host(name: &str) -> anyhow::Result<Host> {
 /// Makes a release the current one, at the host's Kubernetes version. It may have last run at another.
 pub fn activate(name: &str, host: &Host) -> anyhow::Result<()> {
     version_move::configure(&Path::new(RELEASES).join(name), host.kubernetes_versions)
-        .and_then(|()| point(CURRENT, name))
+        .and_then(|()| set_link(CURRENT, name))
 }
 
-pub fn point(link: &str, release: &str) -> anyhow::Result<()> {
+pub fn set_link(link: &str, release: &str) -> anyhow::Result<()> {
     let draft = files::suffixed(link.as_ref(), "new");
     files::remove(&draft)?;
     std::os::unix::fs::symlink(release, &draft).with_context(|| format!("cannot create symlink {link}"))?;

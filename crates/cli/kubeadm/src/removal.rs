@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use host_setup::rest::Api;
-use host_setup::system::{in_parallel, until};
+use host_setup::system::{in_parallel, retry};
 use serde_json::Value;
 
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
 use crate::members::others;
-use crate::shared::{self, Shared};
 use crate::store_recovery::quorum;
 use crate::{addons, fence, node_addresses, revocation};
 
@@ -20,13 +20,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough for an election.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A control-plane node that stays in the cluster.
-pub struct Heir {
+/// The API server of a control-plane node that stays in the cluster.
+pub struct RemainingServer {
     pub api: Api,
     pub at: SocketAddr,
 }
 
-impl Heir {
+impl RemainingServer {
     pub fn of(host: &Host, name: &str) -> anyhow::Result<Self> {
         let stays = |(other, at): (String, SocketAddr)| {
             host.api_at(at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| Self { api, at })
@@ -35,33 +35,33 @@ impl Heir {
         let successor = fence::successor().map(|ip| (String::new(), (ip, host.address().port()).into()));
         successor
             .into_iter()
-            .chain(Shared::known()?.servers)
+            .chain(ClusterState::cached()?.servers)
             .find_map(stays)
             .context("no API server is ready on the remaining control-plane nodes")
     }
 
     fn server(&self, name: &str) -> anyhow::Result<Option<SocketAddr>> {
-        Ok(until(TIMEOUT, || Shared::fetch(&self.api))?.servers.remove(name))
+        Ok(retry(TIMEOUT, || ClusterState::fetch(&self.api))?.servers.remove(name))
     }
 
-    fn succeed(&self, host: &Host, name: &str) -> anyhow::Result<()> {
+    fn replace_server(&self, host: &Host, name: &str) -> anyhow::Result<()> {
         if host.cluster.control_plane_endpoint.is_empty() {
             let server = format!("https://{}", host.virtual_endpoint().unwrap_or(self.at));
-            until(TIMEOUT, || self.api.apply(&addons::cluster_info(&server, &Shared::fetch(&self.api)?.bundle)))?;
+            retry(TIMEOUT, || self.api.apply(&addons::cluster_info(&server, &ClusterState::fetch(&self.api)?.bundle)))?;
         }
-        until(TIMEOUT, || shared::set_server(&self.api, name, None))
+        retry(TIMEOUT, || cluster_state::set_server(&self.api, name, None))
     }
 }
 
 /// Removes the host with this name and revokes its certificates, even if its Node was already deleted.
 pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
-    let remaining = Heir::of(host, name)?;
-    let was_member = host.has_store() && until(TIMEOUT, || others(name)?.remove(name))?;
+    let remaining = RemainingServer::of(host, name)?;
+    let was_member = host.has_store() && retry(TIMEOUT, || others(name)?.remove(name))?;
     let was_server = remaining.server(name)?.is_some();
     if was_server {
-        remaining.succeed(host, name)?;
+        remaining.replace_server(host, name)?;
     }
-    until(TIMEOUT, || revocation::begin(&remaining.api, name))?;
+    retry(TIMEOUT, || revocation::begin(&remaining.api, name))?;
     let was_node = remaining.api.delete(&format!("/api/v1/nodes/{name}"))?;
     revocation::finish(&remaining.api, host, name)?;
     ensure!(was_member || was_server || was_node, "node {name} not found; any certificates for that name are revoked");
@@ -77,18 +77,18 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
 /// other control-plane nodes are off, so that there is nothing to leave.
 pub fn can_leave(host: &Host) -> anyhow::Result<bool> {
     let others = || {
-        let others = Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name());
+        let others = ClusterState::cached()?.servers.into_iter().filter(|(name, _)| name != host.name());
         anyhow::Ok(others.map(|(_, server)| server))
     };
     let check = || {
         if host.has_store() {
             quorum::check_leave(host.address().ip(), others()?.map(|server| server.ip()))?;
         }
-        Heir::of(host, host.name()).map(drop)
+        RemainingServer::of(host, host.name()).map(drop)
     };
-    let Err(error) = until(CHECK_TIMEOUT, check) else { return Ok(true) };
+    let Err(error) = retry(CHECK_TIMEOUT, check) else { return Ok(true) };
     let is_down = others().is_ok_and(|others| match host.has_store() {
-        true => quorum::is_out_of_reach(others.chain([host.address()]).map(|server| server.ip())),
+        true => quorum::is_quorum_unreachable(others.chain([host.address()]).map(|server| server.ip())),
         false => !in_parallel(others, quorum::accepts).contains(&true),
     });
     if is_down {
@@ -104,15 +104,15 @@ pub fn can_leave(host: &Host) -> anyhow::Result<bool> {
 /// which must stay.
 pub fn leave(host: &Host) -> anyhow::Result<()> {
     let (name, path) = (host.name(), format!("/api/v1/nodes/{}", host.name()));
-    let remaining = Heir::of(host, name)?;
+    let remaining = RemainingServer::of(host, name)?;
     if host.has_store() {
-        until(TIMEOUT, || others(name)?.leave(host))?;
+        retry(TIMEOUT, || others(name)?.leave(host))?;
     }
     let server = remaining.server(name)?;
     if server == Some(host.address()) {
-        remaining.succeed(host, name)?;
+        remaining.replace_server(host, name)?;
     }
-    let node = until(TIMEOUT, || remaining.api.find(&path))?.unwrap_or_default();
+    let node = retry(TIMEOUT, || remaining.api.find(&path))?.unwrap_or_default();
     if let Some(other) = other_host_with_name(host, server, &node) {
         eprintln!("warning: node {name} now belongs to the host at {other} and was not removed from the cluster");
         return Ok(());

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use host_setup::rest::{Api, SIGNING_REQUESTS};
-use host_setup::system::until;
+use host_setup::system::retry;
 use host_setup::{certs, files};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
 use crate::paths;
-use crate::shared::{self, Shared};
 
 /// The kubeconfigs whose user is the same on every host.
 pub const DAEMON_KUBECONFIGS: [&str; 2] = ["kube-proxy.conf", "kube-podnet.conf"];
@@ -82,12 +82,12 @@ pub fn begin(api: &Api, name: &str) -> anyhow::Result<()> {
 
 /// Writes the final cutoff after the Node is deleted, and returns once newly issued certificates are accepted.
 pub fn finish(api: &Api, host: &Host, name: &str) -> anyhow::Result<()> {
-    let (behind, ahead) = until(TIMEOUT, || clock_offsets(api, host))?;
+    let (behind, ahead) = retry(TIMEOUT, || clock_offsets(api, host))?;
     let cutoff = Timestamp::now() + ahead + MARGIN;
-    until(TIMEOUT, || write_cutoff(api, name, cutoff))?;
+    retry(TIMEOUT, || write_cutoff(api, name, cutoff))?;
     let wait = (cutoff + MARGIN).duration_since(Timestamp::now() + behind);
     std::thread::sleep(Duration::try_from(wait).unwrap_or_default().min(TIMEOUT));
-    until(TIMEOUT, || wake_kube_certs(api))
+    retry(TIMEOUT, || wake_kube_certs(api))
 }
 
 fn write_cutoff(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> {
@@ -95,7 +95,7 @@ fn write_cutoff(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> 
     // Without this precondition, the keys of a node that is being removed concurrently could be restored.
     let version = api.get(&path)?["metadata"]["resourceVersion"].take();
     let mut data = json!({name: cutoff});
-    match until(PUBLISH_TIMEOUT, || kept_keys(&api.list("/api/v1/nodes")?, name, Timestamp::now())) {
+    match retry(PUBLISH_TIMEOUT, || kept_keys(&api.list("/api/v1/nodes")?, name, Timestamp::now())) {
         Ok(kept) => {
             data["_daemons"] = json!(cutoff);
             data["_keptDaemonKeys"] = kept.into();
@@ -111,7 +111,7 @@ fn write_cutoff(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> 
 /// Returns the lowest and highest offset from this host's clock among the control-plane nodes, any of which may sign.
 fn clock_offsets(api: &Api, host: &Host) -> anyhow::Result<(SignedDuration, SignedDuration)> {
     let (mut lowest, mut highest) = (SignedDuration::ZERO, SignedDuration::ZERO);
-    for server in Shared::fetch(api)?.servers.into_values().filter(|server| *server != host.address()) {
+    for server in ClusterState::fetch(api)?.servers.into_values().filter(|server| *server != host.address()) {
         if let Ok(time) = host.api_at(server)?.time() {
             let offset = time.duration_since(Timestamp::now());
             (lowest, highest) = (lowest.min(offset), highest.max(offset));
@@ -123,7 +123,7 @@ fn clock_offsets(api: &Api, host: &Host) -> anyhow::Result<(SignedDuration, Sign
 /// Makes `kube-certs` on every host publish its keys, and replace any that were revoked before it could.
 fn wake_kube_certs(api: &Api) -> anyhow::Result<()> {
     let annotations = json!({"coxswain.io/last-revocation": Timestamp::now()});
-    api.merge(shared::PATH, &json!({"metadata": {"annotations": annotations}})).map(drop)
+    api.merge(cluster_state::PATH, &json!({"metadata": {"annotations": annotations}})).map(drop)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use local_volumes::{DEFAULT_PARENT, limited};
 use serde_json::Value;
 
 use crate::config::Host;
-use crate::{paths, shared, volumes};
+use crate::{cluster_state, paths, volumes};
 
 const CLOUD_VOLUMES: [&str; 7] = [
     "awsElasticBlockStore",
@@ -79,7 +79,7 @@ pub fn check(previous: &Path, host: &Host, reverted: Option<&str>) -> anyhow::Re
         if !knows_moves {
             obstacles.extend(newer_volumes(&api, node));
         }
-        obstacles.extend(rejected_setting(&kubeadm, &shared::after_take_back(&api, reverted)?)?);
+        obstacles.extend(rejected_setting(&kubeadm, &cluster_state::after_revert(&api, reverted)?)?);
         if generation < Generation::Later {
             obstacles.extend(unsupported_volumes(&api, node)?);
             let orphans = volumes::of(host, None)?.volumes()?.into_iter().filter(|volume| volume.state == ORPHANED);

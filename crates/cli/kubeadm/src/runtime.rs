@@ -144,7 +144,7 @@ fn programs(config: &Value) -> Vec<String> {
         return Vec::new();
     }
     let named = [(&runtime["runtimePath"], "containerd-shim-runc-v2"), (&runtime["options"]["BinaryName"], "runc")];
-    named.map(|(given, usual)| given.as_str().filter(|given| !given.is_empty()).unwrap_or(usual).to_owned()).into()
+    named.map(|(given, default)| given.as_str().filter(|given| !given.is_empty()).unwrap_or(default).to_owned()).into()
 }
 
 /// Returns the name and version of the container runtime, separated by a space.
@@ -166,7 +166,6 @@ fn configured_sandbox_image() -> anyhow::Result<String> {
     Ok(image.trim_matches(['"', '\'']).to_owned())
 }
 
-/// Pulls an image through CRI.
 pub fn pull(socket: &str, image: &str) -> anyhow::Result<()> {
     let image = Some(cri::v1::ImageSpec { image: image.to_owned(), ..Default::default() });
     let request = cri::v1::PullImageRequest { image, ..Default::default() };

@@ -7,11 +7,12 @@ use anyhow::{Context, ensure};
 use client::kubeconfig::Kubeconfig;
 use host_setup::certs::{self, Renew};
 use host_setup::rest::{Api, NodeProbe, Refused};
-use host_setup::system::{self, systemctl, until};
+use host_setup::system::{self, retry, systemctl};
 use host_setup::{dns_pods, files, monitoring, security};
 use jiff::Timestamp;
 
 use crate::certs_daemon::renew;
+use crate::cluster_state::{self, ClusterState};
 use crate::config::{self, Host, Timeouts};
 use crate::deferred::Write;
 use crate::doctor::{self, When};
@@ -19,35 +20,34 @@ use crate::firewall::{self, remove_kubelet_chains};
 use crate::members::{self, Members};
 use crate::paths;
 use crate::release::{self, Release};
-use crate::shared::{self, Shared};
-use crate::token::{self, Grant};
+use crate::token::{self, ValidatedToken};
 use crate::{
-    addons, address_change, backup, cleanup, cni_setup, daemons, fence, images, registries, removal, runtime, sealed,
-    virtual_ip,
+    addons, address_change, backup, cleanup, cni_setup, daemons, fence, images, registries, removal, runtime,
+    shared_keys, virtual_ip,
 };
 
 /// The time limit for a daemon's restart, and for a change of the store's membership.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const CSR_RETRY: Duration = Duration::from_secs(3);
 
-const STAYS: &str = "cannot remove this node from the cluster, so its data was kept and its components start again \
+const CANNOT_LEAVE: &str = "cannot remove this node from the cluster, so its data was kept and its components start again \
     at the next boot; to reset it anyway, add --skip-phases remove-etcd-member";
 const CANNOT_SAVE_STORE: &str = "cannot save the store, so it was not deleted; to delete it anyway, run `kubeadm reset \
     --skip-phases cleanup-node/save-store`";
 
 pub enum Step {
-    Check(When, Vec<String>),
-    MakeAuthorities,
-    MakeEncryptionKey,
-    TakeSecrets(sealed::Files),
-    Trust(Shared),
+    Preflight(When, Vec<String>),
+    CreateCas,
+    CreateEncryptionKey,
+    WriteSharedKeys(shared_keys::Files),
+    TrustCa(ClusterState),
     Certificates(Option<Box<Kubeconfig>>),
     Install(Release),
     Link(&'static str, String),
     Prune,
-    ReachStore,
-    FoundStore,
-    NeverFoundAgain,
+    CheckExternalEtcd,
+    BootstrapStore,
+    ForbidBootstrap,
     BeginRestore(PathBuf),
     RestoreFiles(PathBuf),
     RestoreManifests(PathBuf),
@@ -59,8 +59,8 @@ pub enum Step {
     PromoteMember,
     Start(Vec<&'static str>),
     Restart(&'static str),
-    Pause(Vec<&'static str>),
     Stop(Vec<&'static str>),
+    Disable(Vec<&'static str>),
     AwaitApi,
     CheckMembers,
     AwaitNode,
@@ -69,12 +69,12 @@ pub enum Step {
     UploadConfig,
     UpgradeConfigFormat,
     /// Reverts the configuration change of the named release.
-    TakeBackConfig(String),
+    RevertConfig(String),
     /// Applies the add-ons. Holds whether the cluster is new.
     Addons(bool),
-    Announce,
+    RegisterApiServer,
     MarkNode,
-    Token(Grant),
+    CreateToken(ValidatedToken),
     UploadCerts(String),
     Backup(PathBuf),
     VerifiedBackup(PathBuf),
@@ -110,28 +110,30 @@ pub enum Step {
     RemoveWireguard,
     Remove(Vec<&'static str>),
     /// Runs a step whose failure is reported, but does not stop the plan.
-    Try(Box<Step>),
+    BestEffort(Box<Step>),
 }
 
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Check(..) => write!(f, "run preflight checks"),
-            Self::MakeAuthorities => write!(f, "generate missing CAs and ServiceAccount keys in {}", paths::ETC),
-            Self::MakeEncryptionKey => {
+            Self::Preflight(..) => write!(f, "run preflight checks"),
+            Self::CreateCas => write!(f, "generate missing CAs and ServiceAccount keys in {}", paths::ETC),
+            Self::CreateEncryptionKey => {
                 write!(f, "generate the Secret encryption key in {} if missing", paths::ENCRYPTION)
             }
-            Self::ReachStore => write!(f, "check the external etcd cluster"),
-            Self::TakeSecrets(_) => write!(f, "write the cluster's CAs and keys to {}", paths::ETC),
-            Self::Trust(shared) => write!(f, "trust the cluster CA {}", shared::pins(&shared.bundle).join(",")),
+            Self::CheckExternalEtcd => write!(f, "check the external etcd cluster"),
+            Self::WriteSharedKeys(_) => write!(f, "write the cluster's CAs and keys to {}", paths::ETC),
+            Self::TrustCa(shared) => {
+                write!(f, "trust the cluster CA {}", cluster_state::pins(&shared.bundle).join(","))
+            }
             Self::Certificates(None) => write!(f, "generate this node's certificates and kubeconfigs"),
             Self::Certificates(Some(_)) => write!(f, "request this node's certificates from the cluster"),
             Self::Install(release) => write!(f, "install binaries and configuration in {}", release.path().display()),
             Self::Link(link, release) => write!(f, "set symlink {link} to {release}"),
             Self::Prune => write!(f, "remove old releases and upgrade backups"),
-            Self::FoundStore => write!(f, "configure this node as the first store member"),
-            Self::NeverFoundAgain => write!(f, "prevent the store from bootstrapping an empty cluster after data loss"),
-            Self::Pause(units) => write!(f, "stop {}", units.join(", ")),
+            Self::BootstrapStore => write!(f, "configure this node as the first store member"),
+            Self::ForbidBootstrap => write!(f, "prevent the store from bootstrapping an empty cluster after data loss"),
+            Self::Stop(units) => write!(f, "stop {}", units.join(", ")),
             Self::BeginRestore(_) => write!(f, "record the backup's checksum in {}", paths::RESTORING),
             Self::RestoreFiles(_) => write!(f, "restore missing user-provided files from the backup"),
             Self::RestoreStore(backup) => write!(f, "restore {} from {}", paths::STORE, backup.display()),
@@ -143,7 +145,7 @@ impl std::fmt::Display for Step {
             Self::PromoteMember => write!(f, "promote the learner to a voting member once it is in sync"),
             Self::Start(units) => write!(f, "enable and start {}", units.join(", ")),
             Self::Restart(unit) => write!(f, "restart {unit}"),
-            Self::Stop(units) => write!(f, "disable and stop {}", units.join(", ")),
+            Self::Disable(units) => write!(f, "disable and stop {}", units.join(", ")),
             Self::AwaitApi => write!(f, "wait for the store and this node's API server to be ready"),
             Self::CheckMembers => write!(f, "check the health of all store members"),
             Self::AwaitNode => write!(f, "wait for the components to be healthy and the node to be Ready"),
@@ -154,11 +156,11 @@ impl std::fmt::Display for Step {
             Self::CleanUpAfter(daemon) => write!(f, "remove the network configuration of {daemon}, which is disabled"),
             Self::WithdrawPool(_) => write!(f, "remove the addresses of LoadBalancer Services from this node"),
             Self::RemoveWireguard => write!(f, "remove the WireGuard interface: pod traffic is no longer encrypted"),
-            Self::TakeBackConfig(_) => write!(f, "revert the configuration in kubeadm-config if this node uploaded it"),
+            Self::RevertConfig(_) => write!(f, "revert the configuration in kubeadm-config if this node uploaded it"),
             Self::Addons(_) => write!(f, "apply RBAC rules, cluster-info, and the DNS and metrics Services"),
-            Self::Announce => write!(f, "register this API server in ConfigMap kube-system/kubeadm-config"),
+            Self::RegisterApiServer => write!(f, "register this API server in ConfigMap kube-system/kubeadm-config"),
             Self::MarkNode => write!(f, "label the node as a control-plane node"),
-            Self::Token(grant) => write!(f, "create bootstrap token {}", grant.token.id),
+            Self::CreateToken(grant) => write!(f, "create bootstrap token {}", grant.token.id),
             Self::UploadCerts(_) => {
                 write!(f, "upload the encrypted CAs and keys to Secret kube-system/kubeadm-certs for two hours")
             }
@@ -201,7 +203,7 @@ impl std::fmt::Display for Step {
             Self::ImportImages => write!(f, "import any image archives in {}", paths::IMAGES),
             Self::EnsureSandboxImage => write!(f, "pull or build the sandbox image if it is missing"),
             Self::CheckVirtualIp => write!(f, "check that the virtual IP is unused"),
-            Self::Try(step) => step.fmt(f),
+            Self::BestEffort(step) => step.fmt(f),
         }
     }
 }
@@ -209,96 +211,100 @@ impl std::fmt::Display for Step {
 impl Step {
     /// Makes a failure of this step a warning.
     pub fn best_effort(self) -> Self {
-        Self::Try(Box::new(self))
+        Self::BestEffort(Box::new(self))
     }
 
     pub fn run(&self, host: &Host, timeouts: &Timeouts) -> anyhow::Result<()> {
-        let (patience, socket) = (timeouts.api_call.unsigned_abs(), &host.local.node_registration.cri_socket);
-        let asked = |work: &dyn Fn(&Api) -> anyhow::Result<()>| until(patience, || work(&host.api()?));
+        let (timeout, socket) = (timeouts.api_call.unsigned_abs(), &host.local.node_registration.cri_socket);
+        let with_api = |work: &dyn Fn(&Api) -> anyhow::Result<()>| retry(timeout, || work(&host.api()?));
         // Phases can be skipped or run alone, so any of these steps can be the first that needs the link.
         if matches!(
             self,
-            Self::MakeAuthorities
+            Self::CreateCas
                 | Self::BeginRestore(_)
-                | Self::TakeSecrets(_)
-                | Self::Trust(_)
+                | Self::WriteSharedKeys(_)
+                | Self::TrustCa(_)
                 | Self::Certificates(_)
                 | Self::Install(_)
         ) {
             crate::cert_dir::link(host)?;
         }
         match self {
-            Self::Check(when, ignored) => doctor::preflight(host, *when, ignored),
-            Self::MakeAuthorities => make_authorities(host),
-            Self::MakeEncryptionKey => make_encryption_key(),
-            Self::ReachStore => reach_store(host),
-            Self::TakeSecrets(all) => backup::keep_replaced_keys(host, all).and_then(|()| sealed::write(host, all)),
-            Self::Trust(shared) => {
+            Self::Preflight(when, ignored) => doctor::preflight(host, *when, ignored),
+            Self::CreateCas => create_cas(host),
+            Self::CreateEncryptionKey => create_encryption_key(),
+            Self::CheckExternalEtcd => check_external_etcd(host),
+            Self::WriteSharedKeys(all) => {
+                backup::keep_replaced_keys(host, all).and_then(|()| shared_keys::write(host, all))
+            }
+            Self::TrustCa(shared) => {
                 files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.save_cache())
             }
-            Self::Certificates(token) => certificates(host, token.as_deref(), patience),
+            Self::Certificates(token) => certificates(host, token.as_deref(), timeout),
             Self::Install(release) => release.install().and_then(|()| address_change::record_pinned(host)),
             Self::Link(paths::CURRENT, name) => release::activate(name, host),
-            Self::Link(link, release) => release::point(link, release),
+            Self::Link(link, release) => release::set_link(link, release),
             Self::Prune => release::prune().and(backup::prune()),
-            Self::FoundStore if std::path::Path::new(paths::STORE_MEMBERS).exists() => Ok(()),
-            Self::FoundStore => found_store(host),
-            Self::NeverFoundAgain => members::never_found_again(),
-            Self::Pause(units) => systemctl("stop", units).map(drop),
+            Self::BootstrapStore if std::path::Path::new(paths::STORE_MEMBERS).exists() => Ok(()),
+            Self::BootstrapStore => bootstrap_store(host),
+            Self::ForbidBootstrap => members::forbid_bootstrap(),
+            Self::Stop(units) => systemctl("stop", units).map(drop),
             Self::BeginRestore(from) => backup::begin_restore(from),
             Self::RestoreFiles(from) => backup::restore_files(from, false),
             Self::RestoreManifests(from) => restore_manifests(host, from),
-            Self::Revoke(changes) => until(PATIENCE, || backup::revoked::apply(host, changes)),
+            Self::Revoke(changes) => retry(STEP_TIMEOUT, || backup::revoked::apply(host, changes)),
             Self::RestoreStore(from) => backup::restore_store(host, from),
             Self::CheckOldCluster(from) => {
                 fence::before_restore(host, &backup::open(from)?.0, &backup::cluster(host, from)?.unwrap_or_default())
             }
             Self::FenceOldCluster => {
-                let map = until(patience, || host.api()?.find(shared::PATH))?;
+                let map = retry(timeout, || host.api()?.find(cluster_state::PATH))?;
                 // A backup whose `kubeadm-config` is missing or damaged can be restored too.
-                fence::after_restore(host, &map.and_then(|map| Shared::of(&map).ok()).unwrap_or_default())
+                fence::after_restore(host, &map.and_then(|map| ClusterState::of(&map).ok()).unwrap_or_default())
             }
             Self::AddMember => add_member(host),
             Self::PromoteMember => {
-                until(timeouts.store_call.unsigned_abs(), || members::others(host.name())?.promote(host))
+                retry(timeouts.store_call.unsigned_abs(), || members::others(host.name())?.promote(host))
             }
             Self::Start(units) => start(units),
             Self::Restart(unit) => restart(unit),
-            Self::Stop(units) => systemctl("disable --now", units).map(drop),
+            Self::Disable(units) => systemctl("disable --now", units).map(drop),
             Self::AwaitApi => {
-                until(timeouts.control_plane_component_health_check.unsigned_abs(), || check_serving(host)).context(
+                retry(timeouts.control_plane_component_health_check.unsigned_abs(), || check_serving(host)).context(
                     "the store or API server is not ready (check `journalctl -u kube-store -u kube-apiserver`)",
                 )
             }
-            Self::CheckMembers => until(PATIENCE / 12, || doctor::store(host)).map(drop).context(
+            Self::CheckMembers => retry(STEP_TIMEOUT / 12, || doctor::store(host)).map(drop).context(
                 "a store member is unhealthy: recover it, remove it with `kubeadm remove-node NAME`, or skip this \
                  check with --skip-phases preflight",
             ),
             Self::AwaitNode => await_node(host, timeouts.kubelet_health_check.unsigned_abs()),
             Self::InitCluster(true) => {
-                let backup_epoch = until(patience, || shared::epoch(&host.api()?))?;
-                Write::RestoredConfig { backup_epoch }.make_or_defer(host, patience)
+                let backup_epoch = retry(timeout, || cluster_state::epoch(&host.api()?))?;
+                Write::RestoredConfig { backup_epoch }.write_or_defer(host, timeout)
             }
-            Self::InitCluster(false) => asked(&|api| init_cluster(api, host)),
-            Self::UploadConfig => Write::Config.defer_if_refused(host, patience, &|api| shared::upload(api, host)),
-            Self::UpgradeConfigFormat => Write::ConfigFormat.make_or_defer(host, patience),
+            Self::InitCluster(false) => with_api(&|api| init_cluster(api, host)),
+            Self::UploadConfig => {
+                Write::Config.defer_if_refused(host, timeout, &|api| cluster_state::upload(api, host))
+            }
+            Self::UpgradeConfigFormat => Write::ConfigFormat.write_or_defer(host, timeout),
             Self::CleanUpAfter(daemon) => clean_up(daemon),
             Self::WithdrawPool(pool) => {
                 clean_up_with("kube-podnet", &[&["--load-balancer-only".into()], &pool[..]].concat())
             }
             Self::RemoveWireguard => clean_up_with("kube-podnet", &["--wireguard-only".into()]),
-            Self::TakeBackConfig(left) => {
-                Write::Config.defer_if_refused(host, patience, &|api| shared::take_back(api, left))
+            Self::RevertConfig(release) => {
+                Write::Config.defer_if_refused(host, timeout, &|api| cluster_state::revert(api, release))
             }
             Self::Addons(is_new) => {
-                let options = until(patience, || addons::Options::decide(&host.api()?, host, *is_new))?;
-                Write::Addons(options).make_or_defer(host, patience)
+                let options = retry(timeout, || addons::Options::decide(&host.api()?, host, *is_new))?;
+                Write::Addons(options).write_or_defer(host, timeout)
             }
-            Self::Announce => Write::ServerAddress.make_or_defer(host, patience),
-            Self::MarkNode => Write::NodeLabels.make_or_defer(host, patience),
-            Self::Token(grant) => asked(&|api| api.apply(&grant.secret()).map(drop)),
-            Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
-            Self::ScheduleBackups => asked(&backup::schedule::follow_cluster_default),
+            Self::RegisterApiServer => Write::ServerAddress.write_or_defer(host, timeout),
+            Self::MarkNode => Write::NodeLabels.write_or_defer(host, timeout),
+            Self::CreateToken(grant) => with_api(&|api| api.apply(&grant.secret()).map(drop)),
+            Self::UploadCerts(key) => with_api(&|api| token::upload_certs(api, host, key)),
+            Self::ScheduleBackups => with_api(&backup::schedule::apply_cluster_default),
             Self::FirstBackup => backup::schedule::take_first(host),
             Self::DeleteLeaderLeases => delete_leader_leases(host),
             Self::StopBackups => backup::schedule::disable(),
@@ -308,21 +314,21 @@ impl Step {
             Self::MoveBackups => backup::handover::send(host),
             Self::Backup(to) => backup::save(host, to),
             Self::VerifiedBackup(to) => backup::save_verified(host, to),
-            Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
+            Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(CANNOT_LEAVE),
             Self::RemoveNode(name) => removal::remove(host, name),
             Self::RemovePods => runtime::remove_pods(socket),
             Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")).and(remove_kubelet_chains()),
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
-            Self::OpenFirewall(networks) => firewall::open(&firewall::needs(host), networks),
-            Self::UpdateFirewall => firewall::update(&firewall::needs(host)),
+            Self::OpenFirewall(networks) => firewall::open(&firewall::traffic(host), networks),
+            Self::UpdateFirewall => firewall::update(&firewall::traffic(host)),
             Self::CloseFirewall => firewall::close(),
             Self::EnableForwarding => cni_setup::enable_forwarding(),
             Self::UseCniDir(dir) => cni_setup::use_dir(socket, dir),
             Self::UndoCniSetup => cni_setup::undo(),
-            Self::UploadRegistries(settings) => asked(&|api| registries::cluster::upload(api, settings)),
-            Self::ApplyRegistries => registries::cluster::apply_before_start(host, patience),
+            Self::UploadRegistries(settings) => with_api(&|api| registries::cluster::upload(api, settings)),
+            Self::ApplyRegistries => registries::cluster::apply_before_start(host, timeout),
             Self::RemoveRegistries => registries::node::remove(socket),
             Self::LoadDnsImage => images::load_dns(socket),
             Self::LoadMonitoringImage => images::load_pause(socket, monitoring::IMAGE),
@@ -331,7 +337,7 @@ impl Step {
             // A repeated `init` would find its own cluster there.
             Self::CheckVirtualIp if Host::installed()?.is_some() => Ok(()),
             Self::CheckVirtualIp => virtual_ip::check_unused(host),
-            Self::Try(step) => {
+            Self::BestEffort(step) => {
                 step.run(host, timeouts).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
                 Ok(())
             }
@@ -339,7 +345,7 @@ impl Step {
     }
 }
 
-/// A copy of a running cluster gets none, because a static pod such as kube-vip would claim that cluster's address.
+/// Skipped in a copy of a running cluster, because a static pod such as kube-vip would claim that cluster's address.
 fn restore_manifests(host: &Host, from: &std::path::Path) -> anyhow::Result<()> {
     if host.has_store() && fence::is_running(host, &backup::cluster(host, from)?.unwrap_or_default()) {
         println!("[kubelet-start] skipped, because the backed-up cluster is still running");
@@ -348,26 +354,26 @@ fn restore_manifests(host: &Host, from: &std::path::Path) -> anyhow::Result<()> 
     backup::restore_files(from, true)
 }
 
-fn found_store(host: &Host) -> anyhow::Result<()> {
+fn bootstrap_store(host: &Host) -> anyhow::Result<()> {
     ensure!(
-        !Shared::is_cached() || !files::is_empty(paths::STORE),
+        !ClusterState::is_cached() || !files::is_empty(paths::STORE),
         "this host belongs to a cluster, but {} is empty: mount its disk, or run `kubeadm reset` first",
         paths::STORE
     );
-    members::begin(&format!("{}={}", host.name(), daemons::peer_url(host)), "new")
+    members::write_initial_cluster(&format!("{}={}", host.name(), daemons::peer_url(host)), "new")
 }
 
 /// Uploads the configuration and the defaults of a new cluster. An existing cluster keeps its own.
 fn init_cluster(api: &Api, host: &Host) -> anyhow::Result<()> {
-    if api.find(shared::PATH)?.is_some() {
+    if api.find(cluster_state::PATH)?.is_some() {
         return Ok(());
     }
     backup::schedule::set_cluster_default(api, true)?;
-    shared::initialize(api, host)
+    cluster_state::initialize(api, host)
 }
 
-fn make_authorities(host: &Host) -> anyhow::Result<()> {
-    let mut written = certs::ensure_authorities(
+fn create_cas(host: &Host) -> anyhow::Result<()> {
+    let mut written = certs::ensure_cas(
         &config::dirs(),
         &host.authorities(),
         host.key_algorithm(),
@@ -377,13 +383,13 @@ fn make_authorities(host: &Host) -> anyhow::Result<()> {
     certs::service_account_keys(&config::dirs(), host.key_algorithm(), &mut written)
 }
 
-fn make_encryption_key() -> anyhow::Result<()> {
+fn create_encryption_key() -> anyhow::Result<()> {
     if files::read(paths::ENCRYPTION.as_ref())?.is_some() {
         return Ok(());
     }
     // A running API server would load the new key and forget the one that decrypts its Secrets.
     ensure!(
-        !Shared::is_cached(),
+        !ClusterState::is_cached(),
         "{} is missing, and a new key would not decrypt this cluster's Secrets: copy it from another control-plane \
          node or a backup",
         paths::ENCRYPTION
@@ -392,7 +398,7 @@ fn make_encryption_key() -> anyhow::Result<()> {
 }
 
 /// Checks that external etcd is reachable, and holds no cluster whose data new encryption keys could not decrypt.
-fn reach_store(host: &Host) -> anyhow::Result<()> {
+fn check_external_etcd(host: &Host) -> anyhow::Result<()> {
     let prefix = crate::lease_store::prefix(host);
     let is_used = Members::of(host)?.value(&format!("{prefix}/namespaces/kube-system"))?.is_some();
     ensure!(
@@ -408,7 +414,7 @@ fn add_member(host: &Host) -> anyhow::Result<()> {
         return Ok(());
     }
     // The store refuses a new member shortly after another one has joined.
-    members::begin(&until(PATIENCE / 4, || members::others(host.name())?.add(host))?, "existing")
+    members::write_initial_cluster(&retry(STEP_TIMEOUT / 4, || members::others(host.name())?.add(host))?, "existing")
 }
 
 fn start(units: &[&str]) -> anyhow::Result<()> {
@@ -422,7 +428,8 @@ fn start(units: &[&str]) -> anyhow::Result<()> {
 /// Restarts a unit with a time limit, because systemd would wait forever for a store without a quorum.
 fn restart(unit: &str) -> anyhow::Result<()> {
     system::reset_start_limit(&[unit]);
-    let restarted = system::run("timeout", &[PATIENCE.as_secs().to_string().as_str(), "systemctl", "restart", unit]);
+    let restarted =
+        system::run("timeout", &[STEP_TIMEOUT.as_secs().to_string().as_str(), "systemctl", "restart", unit]);
     let log = || system::run("journalctl", &["--lines=8", "--output=cat", "--unit", unit]).unwrap_or_default();
     restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} failed to start:\n{}", log().trim_end()))
 }
@@ -433,24 +440,24 @@ fn check_serving(host: &Host) -> anyhow::Result<()> {
 }
 
 /// Issues or requests the host's certificates. A node cannot start without them, so a refused request is repeated here.
-fn certificates(host: &Host, token: Option<&Kubeconfig>, patience: Duration) -> anyhow::Result<()> {
-    let ensure = || renew::ensure(host, &Shared::known()?.servers, Renew::Due, token, &mut Vec::new());
+fn certificates(host: &Host, token: Option<&Kubeconfig>, timeout: Duration) -> anyhow::Result<()> {
+    let ensure = || renew::ensure(host, &ClusterState::cached()?.servers, Renew::Due, token, &mut Vec::new());
     let Some(refused) = Refused::catch(ensure())? else { return Ok(()) };
     eprintln!(
         "warning: {refused}\nThis node cannot start without its certificates; retrying for {} s.",
-        patience.as_secs()
+        timeout.as_secs()
     );
-    until(patience, || {
+    retry(timeout, || {
         std::thread::sleep(CSR_RETRY);
         ensure()
     })
 }
 
 /// Waits for a healthy node. If admission refuses the kubelet's writes, that is a warning: the kubelet retries them.
-fn await_node(host: &Host, patience: Duration) -> anyhow::Result<()> {
+fn await_node(host: &Host, timeout: Duration) -> anyhow::Result<()> {
     let mut probe = NodeProbe::start();
-    let refused = until(patience, || {
-        let as_kubelet = || Api::by(&paths::etc("kubelet.conf"));
+    let refused = retry(timeout, || {
+        let as_kubelet = || Api::from_file(&paths::etc("kubelet.conf"));
         check_node_health(host)
             .map(|()| None)
             .or_else(|error| probe.poll(host.name(), as_kubelet).map(Some).ok_or(error))
@@ -461,7 +468,7 @@ fn await_node(host: &Host, patience: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Their holders are gone after a restore. Waiting for them to expire would stop controllers, and so joins, for a minute.
+/// A restored Lease's holder is gone. Waiting for it to expire would stop the controllers, and so joins, for a minute.
 fn delete_leader_leases(host: &Host) -> anyhow::Result<()> {
     let api = host.api()?.with_write_limit(Duration::from_secs(10));
     ["kube-controller-manager", "kube-scheduler"].into_iter().try_for_each(|name| {

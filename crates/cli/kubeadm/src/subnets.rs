@@ -11,12 +11,10 @@ use serde::{Deserialize, Serialize};
 pub struct Subnets(Vec<IpNet>);
 
 impl Subnets {
-    /// Returns the CIDRs in order.
     pub fn all(&self) -> &[IpNet] {
         &self.0
     }
 
-    /// Whether any of them contains the address.
     pub fn contains(&self, address: &IpAddr) -> bool {
         self.0.iter().any(|subnet| subnet.contains(address))
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::addons::CLUSTER_INFO;
 use crate::config::{BootstrapToken, Host};
-use crate::{sealed, shared};
+use crate::{cluster_state, shared_keys};
 
 pub const CERTS: &str = "kubeadm-certs";
 /// The same as upstream's.
@@ -35,8 +35,8 @@ impl std::str::FromStr for Token {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let fits = |part: &str, length| part.len() == length && part.bytes().all(|byte| LETTERS.contains(&byte));
-        let parts = text.split_once('.').filter(|(id, secret)| fits(id, 6) && fits(secret, 16));
+        let is_valid = |part: &str, length| part.len() == length && part.bytes().all(|byte| LETTERS.contains(&byte));
+        let parts = text.split_once('.').filter(|(id, secret)| is_valid(id, 6) && is_valid(secret, 16));
         let (id, secret) = parts.ok_or("a bootstrap token must have the form [a-z0-9]{6}.[a-z0-9]{16}")?;
         Ok(Self { id: id.to_owned(), secret: secret.to_owned() })
     }
@@ -69,12 +69,12 @@ impl Token {
         let bundle = certs::data(kubeconfig, "certificate-authority")
             .context("the cluster-info ConfigMap has no CA certificate")?;
         let pins = Vec::from_iter(pins.iter().map(|pin| pin.to_ascii_lowercase()));
-        let is_pinned = |pem: &&str| pins.is_empty() || shared::pins(pem).iter().any(|pin| pins.contains(pin));
+        let is_pinned = |pem: &&str| pins.is_empty() || cluster_state::pins(pem).iter().any(|pin| pins.contains(pin));
         let trusted: String = pki::inspect::each(&bundle).filter(is_pinned).collect();
         ensure!(
             !trusted.is_empty(),
             "cluster CA hash {} does not match --discovery-token-ca-cert-hash",
-            shared::pins(&bundle).join(",")
+            cluster_state::pins(&bundle).join(",")
         );
         Ok(trusted)
     }
@@ -87,32 +87,32 @@ impl Token {
     }
 
     pub fn join_command(&self, endpoint: &str, bundle: &str) -> String {
-        let pins = shared::pins(bundle).join(",");
+        let pins = cluster_state::pins(bundle).join(",");
         format!("kubeadm join {endpoint} --token {} --discovery-token-ca-cert-hash {pins}", self.text())
     }
 }
 
 /// A bootstrap token with its validated settings.
 #[derive(Clone)]
-pub struct Grant {
+pub struct ValidatedToken {
     pub token: Token,
     data: Value,
 }
 
-impl Grant {
-    pub fn new(asked: &BootstrapToken, now: Timestamp) -> anyhow::Result<Self> {
-        ensure!(!asked.ttl.is_negative(), "bootstrap token TTL must not be negative; use 0 for no expiration");
-        let given = asked.token.as_deref().filter(|text| !text.is_empty());
+impl ValidatedToken {
+    pub fn new(spec: &BootstrapToken, now: Timestamp) -> anyhow::Result<Self> {
+        ensure!(!spec.ttl.is_negative(), "bootstrap token TTL must not be negative; use 0 for no expiration");
+        let given = spec.token.as_deref().filter(|text| !text.is_empty());
         let token: Token = given.map_or_else(|| Ok(Token::generate()), str::parse).map_err(anyhow::Error::msg)?;
-        let mut data = json!({"token-id": token.id, "token-secret": token.secret, "description": asked.description});
-        for usage in &asked.usages {
+        let mut data = json!({"token-id": token.id, "token-secret": token.secret, "description": spec.description});
+        for usage in &spec.usages {
             ensure!(
                 matches!(&**usage, "signing" | "authentication"),
                 "invalid bootstrap token usage {usage:?}: must be signing or authentication"
             );
             data[format!("usage-bootstrap-{usage}")] = "true".into();
         }
-        let groups = asked.groups.clone().unwrap_or_else(|| vec![GROUP.to_owned()]);
+        let groups = spec.groups.clone().unwrap_or_else(|| vec![GROUP.to_owned()]);
         let is_plain = |name: &str| {
             (1..=256).contains(&name.len())
                 && !name.ends_with([':', '-'])
@@ -127,7 +127,7 @@ impl Grant {
         if !groups.is_empty() && data["usage-bootstrap-authentication"] == "true" {
             data["auth-extra-groups"] = groups.join(",").into();
         }
-        if let Some(end) = asked.expires.or((!asked.ttl.is_zero()).then_some(now.checked_add(asked.ttl)?)) {
+        if let Some(end) = spec.expires.or((!spec.ttl.is_zero()).then_some(now.checked_add(spec.ttl)?)) {
             data["expiration"] = format!("{end:.0}").into();
         }
         Ok(Self { token, data })
@@ -146,8 +146,8 @@ impl Grant {
 pub fn upload_certs(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
     let description = "Proxy for managing TTL for the kubeadm-certs secret".to_owned();
     let timer = BootstrapToken { description, ttl: CERTS_TTL, usages: Vec::new(), ..Default::default() };
-    let owner = api.apply(&Grant::new(&timer, Timestamp::now())?.secret())?["metadata"].take();
-    let mut secret = sealed::secret(CERTS, &sealed::own(host)?, key);
+    let owner = api.apply(&ValidatedToken::new(&timer, Timestamp::now())?.secret())?["metadata"].take();
+    let mut secret = shared_keys::encrypt(CERTS, &shared_keys::read(host)?, key);
     secret["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "v1", "kind": "Secret", "name": owner["name"], "uid": owner["uid"]}]);
     api.apply(&secret).map(drop)
@@ -167,8 +167,8 @@ mod tests {
         let kubeconfig = format!("certificate-authority-data: {}", base64::prelude::BASE64_STANDARD.encode(&both));
         let signature = pki::token::detached(&kubeconfig, &token.id, &token.secret);
         let info = json!({"data": {"kubeconfig": kubeconfig, format!("jws-kubeconfig-{}", token.id): signature}});
-        assert!(token.trusted(&info, &[shared::pins(&own)[0].to_uppercase()]).is_ok());
-        assert_eq!(token.trusted(&info, &shared::pins(&own)).ok(), Some(own));
+        assert!(token.trusted(&info, &[cluster_state::pins(&own)[0].to_uppercase()]).is_ok());
+        assert_eq!(token.trusted(&info, &cluster_state::pins(&own)).ok(), Some(own));
         assert_eq!(token.trusted(&info, &[]).ok(), Some(both));
         assert!(token.trusted(&info, &["sha256:00".into()]).is_err());
         assert!(Token { secret: "x".repeat(16), ..token }.trusted(&info, &[]).is_err());
@@ -177,9 +177,9 @@ mod tests {
     #[test]
     fn a_group_ends_in_a_letter_or_digit() {
         for (name, expected) in [("a:b-1", true), ("a-", false), ("a:", false)] {
-            let asked =
+            let spec =
                 BootstrapToken { groups: Some(vec![format!("system:bootstrappers:{name}")]), ..Default::default() };
-            assert_eq!(Grant::new(&asked, Timestamp::UNIX_EPOCH).is_ok(), expected, "{name}");
+            assert_eq!(ValidatedToken::new(&spec, Timestamp::UNIX_EPOCH).is_ok(), expected, "{name}");
         }
     }
 }

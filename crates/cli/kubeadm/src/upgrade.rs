@@ -6,11 +6,11 @@ use anyhow::{Context as _, ensure};
 use host_setup::files;
 
 use crate::config::{Host, Timeouts};
-use crate::paths::{LEFT, PREVIOUS, RELEASES};
+use crate::paths::{ORIGIN, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::state::{Action, Side, State, Transition};
 use crate::step::Step;
-use crate::{release, rollback, shared};
+use crate::{cluster_state, release, rollback};
 
 /// Moves the host to `new`, the installed target of `transition`. If a daemon does not become ready, it moves back.
 pub fn apply(transition: &Transition, new: &Host, timeouts: &Timeouts, dry_run: bool) -> anyhow::Result<()> {
@@ -42,7 +42,7 @@ pub fn roll_back(now: &Host, state: &State, dry_run: bool, has_preflight: bool) 
     if has_preflight {
         rollback::check(&dir, now, Some(from))?;
     }
-    // The release that is left may be unreadable, which must not prevent the rollback.
+    // The release that the host moves away from may be unreadable, which must not prevent the rollback.
     let (old, timeouts) = (release::host(from).ok(), &Timeouts::default());
     let runner = Runner { transition, old: old.as_ref(), new: &target, issues_certificates: false, timeouts, dry_run };
     runner.run(&transition.switch).with_context(|| {
@@ -81,16 +81,16 @@ impl Runner<'_> {
             Action::Switch(Side::From) => run(Plan::switch(old()?, from, false), old()?),
             Action::StopEncrypting => run(Plan::stop_encrypting(new, old()?), old()?),
             Action::Retire => run(self.old.map(|old| Plan::retire(old, new)).unwrap_or_default(), new),
-            Action::RevertConfig => run(Plan::take_back(new, from), new),
+            Action::RevertConfig => run(Plan::revert_config(new, from), new),
             Action::SetPrevious(Some(name)) => {
                 run(Plan::default().then("switch", [Step::Link(PREVIOUS, name.clone())]), new)
             }
             _ if self.dry_run => Ok(()),
             Action::SetPrevious(None) => files::remove(PREVIOUS),
-            Action::ForgetConfigChange(name) => files::remove(shared::note(name)),
-            Action::SetLeft(name) => release::point(LEFT, name),
-            Action::RemoveLeft => files::remove(LEFT),
-            Action::RenameLeftToPrevious => release::rename_link(LEFT.as_ref(), PREVIOUS),
+            Action::ForgetConfigChange(name) => files::remove(cluster_state::change_record(name)),
+            Action::SetOrigin(name) => release::set_link(ORIGIN, name),
+            Action::RemoveOrigin => files::remove(ORIGIN),
+            Action::RenameOriginToPrevious => release::rename_link(ORIGIN.as_ref(), PREVIOUS),
         }
     }
 }

@@ -8,10 +8,10 @@ use host_setup::system::RUNTIME;
 use host_setup::{certs, files};
 use ipnet::IpNet;
 
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
 use crate::daemons::VIRTUAL_IP_PORT;
 use crate::paths;
-use crate::shared::Shared;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_TIMEOUT: Duration = Duration::from_secs(6);
@@ -28,7 +28,7 @@ impl ::virtual_ip::Node for ControlPlane<'_> {
     }
 
     fn peers(&self) -> Vec<IpAddr> {
-        let servers = Shared::known().unwrap_or_default().servers;
+        let servers = ClusterState::cached().unwrap_or_default().servers;
         servers.values().map(|server| server.ip()).filter(|ip| *ip != self.address()).collect()
     }
 

@@ -16,7 +16,7 @@ pub fn of(host: &Host, kubeconfig: Option<&Path>) -> anyhow::Result<VolumeHost> 
     let arguments = system::arguments("kubelet").unwrap_or_default();
     let root = arguments.iter().rev().find_map(|flag| flag.strip_prefix("--root-dir=")).unwrap_or(paths::KUBELET);
     let nodes = vec![(host.name().to_owned(), root.into())];
-    let api = kubeconfig.map_or_else(|| host.api(), Api::by)?;
+    let api = kubeconfig.map_or_else(|| host.api(), Api::from_file)?;
     let may_list = host.is_control_plane || kubeconfig.is_some();
     Ok(VolumeHost { api, nodes, parent: DEFAULT_PARENT.into(), on_host: Box::new(|_, path| path.to_owned()), may_list })
 }

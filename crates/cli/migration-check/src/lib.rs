@@ -30,7 +30,7 @@ pub fn check(kubeconfig: &Path, manifests: &Path, programs: &Path) -> anyhow::Re
             manifests.display()
         )
     })?;
-    let api = Api::by(kubeconfig)?;
+    let api = Api::from_file(kubeconfig)?;
     let mut nodes = Vec::new();
     for node in api.list_paged("/api/v1/nodes") {
         let node = &node?;

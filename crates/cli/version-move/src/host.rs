@@ -60,8 +60,8 @@ fn observe(host: &dyn Host) -> anyhow::Result<Peers> {
 }
 
 /// Returns the hosts that are not known to run only `version`. It needs a control-plane node.
-pub fn unmoved(host: &dyn Host, version: Version) -> anyhow::Result<Vec<String>> {
-    Ok(observe(host)?.unmoved(version))
+pub fn hosts_not_at(host: &dyn Host, version: Version) -> anyhow::Result<Vec<String>> {
+    Ok(observe(host)?.hosts_not_at(version))
 }
 
 /// The check of `kubeadm doctor`: fails if this host, or a Node that it may list, differs from the cluster's version.
@@ -70,7 +70,7 @@ pub fn diagnose(host: &dyn Host, api: &Api) -> anyhow::Result<String> {
     ensure!(own == Versions::all(cluster), "the cluster is at {cluster}, but this node runs {own}");
     ensure!(!units::is_interrupted(own), "the move to {cluster} was interrupted before all daemons had restarted");
     let kubelets = host.api_server().map(|_| kubelets(api)).transpose()?.unwrap_or_default();
-    let others = Peers { kubelets, ..Peers::default() }.unmoved(cluster);
+    let others = Peers { kubelets, ..Peers::default() }.hosts_not_at(cluster);
     ensure!(others.is_empty(), "the cluster is at {cluster}, but not {}", list(&others));
     Ok(format!("Kubernetes {cluster}"))
 }
@@ -85,14 +85,14 @@ pub fn check_rollback(host: &dyn Host, release: &Path, checks_cluster: bool) -> 
 }
 
 /// Prints the cluster's version for `kubeadm upgrade plan`, and a newer one unless a move is shown.
-pub fn announce(cluster: Version, shows_move: bool) {
+pub fn print_version(cluster: Version, shows_move: bool) {
     println!("\nThe cluster is at Kubernetes {cluster}.");
     if cluster < Version::LATEST && !shows_move {
         println!("Once all nodes run this release, check it for {0} with: kubeadm upgrade plan v{0}", Version::LATEST);
     }
 }
 
-/// What a host has to do for a move.
+/// One host's part in a move to another Kubernetes version.
 pub struct Move<'a> {
     host: &'a dyn Host,
     own: Versions,
@@ -102,7 +102,7 @@ pub struct Move<'a> {
 }
 
 impl<'a> Move<'a> {
-    /// Returns `None` without `versions`, which are the cluster's and the target, or if it and the host are there.
+    /// `versions` are the cluster's and the target. Returns `None` without them, or if cluster and host are at the target.
     pub fn plan(host: &'a dyn Host, versions: Option<[Version; 2]>) -> anyhow::Result<Option<Self>> {
         let Some([stored, target]) = versions else { return Ok(None) };
         let own = units::configured()?;
@@ -162,20 +162,20 @@ impl<'a> Move<'a> {
         }
         if stored != target {
             println!("[version] set the cluster's Kubernetes version to {target}");
-            system::until(API_TIMEOUT, || stored::store(&host.connect(host.api_server())?, target))
+            system::retry(API_TIMEOUT, || stored::store(&host.connect(host.api_server())?, target))
                 .context("cannot update ConfigMap kube-system/kubeadm-config")?;
         }
         if units::is_interrupted(own) {
             self.apply(own)?;
         }
         loop {
-            let peers = system::until(API_TIMEOUT, || observe(host))?;
+            let peers = system::retry(API_TIMEOUT, || observe(host))?;
             match peers.next(host.node_name(), host.api_server().is_some(), own, target) {
                 Next::Switch(next) => own = self.switch(own, next)?,
                 Next::Done => {
                     update_cluster()?;
                     println!("\nThis node runs Kubernetes {target}.");
-                    let others = peers.unmoved(target);
+                    let others = peers.hosts_not_at(target);
                     if !others.is_empty() {
                         println!("To finish, run `kubeadm upgrade node` on {}.", list(&others));
                     }
@@ -211,7 +211,7 @@ impl<'a> Move<'a> {
             )));
         }
         // Other hosts read the reported version to decide whether they may switch.
-        let reported = system::until(REPORT_TIMEOUT, || {
+        let reported = system::retry(REPORT_TIMEOUT, || {
             let (_, version) =
                 order::kubelet(&host.connect(None)?.get(&format!("/api/v1/nodes/{}", host.node_name()))?);
             ensure!(version.parse() == Ok(next.others), "the Node still reports {version}");

@@ -21,7 +21,7 @@ pub mod stored;
 mod units;
 mod versions;
 
-pub use host::{Host, Move, announce, check_rollback, diagnose, unmoved};
+pub use host::{Host, Move, check_rollback, diagnose, hosts_not_at, print_version};
 pub use report::Report;
 pub use settings::{Change, Settings};
 pub use units::{configure, host_state};

@@ -6,12 +6,12 @@ use host_setup::rest::{Api, each, has_condition};
 use serde_json::Value;
 
 use crate::report::Report;
-use crate::selinux::Sharing;
+use crate::selinux::VolumeSharing;
 use crate::settings::{self, Change};
 use crate::versions::KUBELET;
 
 const WEBHOOKS: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
-/// The kinds that the checks of single gates read, in the order that [`Sharing`] needs.
+/// The kinds that the checks of single gates read, in the order that [`VolumeSharing`] needs.
 const KINDS: [&str; 11] = [
     "CSIDriver",
     "PersistentVolume",
@@ -43,17 +43,17 @@ const API_SERVER_SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 impl Change {
     /// Checks only the kubelet's configuration, which can differ between hosts.
     pub(crate) fn check_kubelet(&self) -> Report {
-        Survey::new(self).finish()
+        Scan::new(self).finish()
     }
 
     /// Reads the cluster through an API server that still runs the old version. Changes nothing.
     pub fn check(&self, api: &Api) -> anyhow::Result<Report> {
-        let mut survey = Survey::new(self);
+        let mut scan = Scan::new(self);
         if self.turns_off(Gate::ManifestBasedAdmissionControlConfig) {
             for dir in self.settings.static_manifests()? {
                 let problem = "Static admission manifests would stop the API server. Create their webhooks and \
                     policies through the API, and remove staticManifestsDir";
-                survey.lose(Gate::ManifestBasedAdmissionControlConfig, problem, dir);
+                scan.add_loss(Gate::ManifestBasedAdmissionControlConfig, problem, dir);
             }
         }
         let mut rows = [resources::all(), resources::gated(Features::of(self.from))].concat();
@@ -67,43 +67,43 @@ impl Change {
             let path = format!("/{root}/{version}/{}", row.plural);
             // A collection that is not served has no objects.
             if api.find(&format!("{path}?limit=1"))?.is_some() {
-                api.list_paged(&path).try_for_each(|object| object.map(|object| survey.visit(&row.kind, &object)))?;
+                api.list_paged(&path).try_for_each(|object| object.map(|object| scan.visit(&row.kind, &object)))?;
             }
         }
-        Ok(survey.finish())
+        Ok(scan.finish())
     }
 }
 
 /// Collects the findings of a sequence of objects. Pure.
-struct Survey<'a> {
+struct Scan<'a> {
     change: &'a Change,
-    sharing: Sharing,
+    sharing: VolumeSharing,
     report: Report,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> Scan<'a> {
     fn new(change: &'a Change) -> Self {
-        let mut survey = Self { change, sharing: Sharing::default(), report: Report::default() };
-        survey.report.to = change.to;
+        let mut scan = Self { change, sharing: VolumeSharing::default(), report: Report::default() };
+        scan.report.to = change.to;
         let kubelet = &change.settings.kubelet;
         if kubelet["memoryThrottlingFactor"].is_number() {
             let problem = "Containers will be throttled before they reach their memory limit. Remove the setting";
-            survey.risk(Gate::MemoryQoS, problem, "KubeletConfiguration memoryThrottlingFactor".into());
+            scan.add_risk(Gate::MemoryQoS, problem, "KubeletConfiguration memoryThrottlingFactor".into());
         }
         if !matches!(kubelet["memoryReservationPolicy"].as_str(), None | Some("" | "None")) {
             let problem = "Memory would no longer be reserved for pods. Remove the setting";
-            survey.lose(Gate::MemoryQoS, problem, "KubeletConfiguration memoryReservationPolicy".into());
+            scan.add_loss(Gate::MemoryQoS, problem, "KubeletConfiguration memoryReservationPolicy".into());
         }
-        survey
+        scan
     }
 
-    fn risk(&mut self, gate: Gate, problem: &str, object: String) {
+    fn add_risk(&mut self, gate: Gate, problem: &str, object: String) {
         if self.change.turns_on(gate) {
             self.report.risks.entry(advice(problem, gate, false)).or_default().push(object);
         }
     }
 
-    fn lose(&mut self, gate: Gate, problem: &str, object: String) {
+    fn add_loss(&mut self, gate: Gate, problem: &str, object: String) {
         if self.change.turns_off(gate) {
             self.report.losses.entry(advice(problem, gate, true)).or_default().push(object);
         }
@@ -131,37 +131,37 @@ impl<'a> Survey<'a> {
             {
                 let problem = "These autoscalers could not scale to or from zero. Set minReplicas to 1, and wait for \
                     their workloads to scale up";
-                self.lose(Gate::HPAScaleToZero, problem, name);
+                self.add_loss(Gate::HPAScaleToZero, problem, name);
             }
             "ClusterTrustBundle" if object["spec"]["signerName"] != API_SERVER_SIGNER => {
-                self.lose(Gate::ClusterTrustBundle, hidden, name);
+                self.add_loss(Gate::ClusterTrustBundle, hidden, name);
             }
-            "DeviceTaintRule" => self.lose(Gate::DRADeviceTaintRules, hidden, name),
-            "PodCertificateRequest" => self.lose(Gate::PodCertificateRequest, hidden, name),
-            "StorageVersionMigration" => self.lose(Gate::StorageVersionMigrator, hidden, name),
+            "DeviceTaintRule" => self.add_loss(Gate::DRADeviceTaintRules, hidden, name),
+            "PodCertificateRequest" => self.add_loss(Gate::PodCertificateRequest, hidden, name),
+            "StorageVersionMigration" => self.add_loss(Gate::StorageVersionMigrator, hidden, name),
             _ if WEBHOOKS.contains(&kind) => {
                 for webhook in each(&object["webhooks"]).filter(|it| each(&it["rules"]).any(matches_reviews)) {
                     let problem = "These webhooks will no longer receive TokenReviews, SubjectAccessReviews and the \
                         like. Check that they do not need them";
                     let name = format!("{name}: {}", webhook["name"].as_str().unwrap_or_default());
-                    self.risk(Gate::ExcludeAdmissionWebhookVirtualResources, problem, name);
+                    self.add_risk(Gate::ExcludeAdmissionWebhookVirtualResources, problem, name);
                 }
             }
             _ => {}
         }
     }
 
-    /// Controllers recompute a status, and `false` is what an absent field means.
+    /// Skips fields in a status, which controllers recompute, and `false`, which equals an absent field.
     fn check_fields(&mut self, kind: &str, object: &Value, name: &str) {
         for field in fields::find(kind, object).iter().filter(|field| !field.is_in_status() && field.value != false) {
             let Some(gate) = Gate::named(field.gate) else { continue };
             let object = format!("{name}: {}", field.path());
-            self.risk(gate, "These fields have been ignored, and will take effect. Remove them", object.clone());
+            self.add_risk(gate, "These fields have been ignored, and will take effect. Remove them", object.clone());
             let problem = "These fields would stop working. Remove them or delete the objects";
             if gate == Gate::ClusterTrustBundleProjection {
-                self.lose(Gate::ClusterTrustBundle, problem, object.clone());
+                self.add_loss(Gate::ClusterTrustBundle, problem, object.clone());
             }
-            self.lose(gate, problem, object);
+            self.add_loss(gate, problem, object);
         }
     }
 
@@ -169,7 +169,7 @@ impl<'a> Survey<'a> {
         let (context, change) = (&spec["securityContext"], self.change);
         if context["seLinuxChangePolicy"] == "MountOption" {
             let problem = "seLinuxChangePolicy: MountOption would be invalid. Remove it or delete the objects";
-            self.lose(Gate::SELinuxMount, problem, name.to_owned());
+            self.add_loss(Gate::SELinuxMount, problem, name.to_owned());
         }
         if change.to >= Version::V1_37 {
             return;
@@ -190,7 +190,7 @@ impl<'a> Survey<'a> {
         for conflict in Vec::from_iter(self.sharing.conflicts()) {
             let problem = "On a node with SELinux, one of these pods will not start beside the others. Set \
                 securityContext.seLinuxChangePolicy: Recursive in all of them";
-            self.risk(Gate::SELinuxMount, problem, conflict);
+            self.add_risk(Gate::SELinuxMount, problem, conflict);
         }
         self.report
     }
@@ -216,12 +216,12 @@ mod tests {
     use crate::settings::tests::settings;
     use crate::versions::DAEMONS;
 
-    fn survey(settings: Settings, [from, to]: [Version; 2], kind: &str, mut object: Value) -> Report {
+    fn scan(settings: Settings, [from, to]: [Version; 2], kind: &str, mut object: Value) -> Report {
         let change = Change::new(settings, from, to);
-        let mut survey = Survey::new(&change);
+        let mut scan = Scan::new(&change);
         object["metadata"] = json!({"name": "a"});
-        survey.visit(kind, &object);
-        survey.finish()
+        scan.visit(kind, &object);
+        scan.finish()
     }
 
     fn condition(name: &str) -> Value {
@@ -246,11 +246,11 @@ mod tests {
             ("StorageVersionMigration", condition("Succeeded"), "StorageVersionMigration a"),
             ("PodCertificateRequest", json!({}), "PodCertificateRequest a"),
         ] {
-            let error = survey(Settings::default(), [V1_37, V1_36], kind, object.clone()).check_losses();
+            let error = scan(Settings::default(), [V1_37, V1_36], kind, object.clone()).check_losses();
             assert!(error.as_ref().is_err_and(|error| error.to_string().contains(expected)), "{kind}: {error:?}");
             let kept = settings(&DAEMONS, &format!("--feature-gates={all_on}"), Value::Null);
-            assert!(survey(kept, [V1_37, V1_36], kind, object.clone()).losses.is_empty(), "{kind}");
-            assert!(survey(Settings::default(), [V1_36, V1_37], kind, object).losses.is_empty(), "{kind}");
+            assert!(scan(kept, [V1_37, V1_36], kind, object.clone()).losses.is_empty(), "{kind}");
+            assert!(scan(Settings::default(), [V1_36, V1_37], kind, object).losses.is_empty(), "{kind}");
         }
     }
 
@@ -258,7 +258,7 @@ mod tests {
     fn a_projected_trust_bundle_also_needs_the_gate_of_its_kind() {
         let pod = json!({"spec": {"volumes": [{"projected": {"sources": [{"clusterTrustBundle": {}}]}}]}});
         let kept = settings(&DAEMONS, "--feature-gates=ClusterTrustBundleProjection=true", Value::Null);
-        let error = survey(kept, [V1_37, V1_36], "Pod", pod).check_losses().expect_err("refused").to_string();
+        let error = scan(kept, [V1_37, V1_36], "Pod", pod).check_losses().expect_err("refused").to_string();
         assert!(error.contains("ClusterTrustBundle=true for kube-apiserver, kube-controller-manager"), "{error}");
     }
 
@@ -269,7 +269,7 @@ mod tests {
             ("CSIDriver", json!({"spec": {"preventPodSchedulingIfMissing": false}})),
             ("HorizontalPodAutoscaler", json!({"status": {"conditions": [{"observedGeneration": 1}]}})),
         ] {
-            let report = survey(Settings::default(), [V1_37, V1_36], kind, object);
+            let report = scan(Settings::default(), [V1_37, V1_36], kind, object);
             assert!(report.losses.is_empty() && report.risks.is_empty(), "{report:?}");
         }
     }
@@ -287,7 +287,7 @@ mod tests {
         let pod = json!({"spec": {"securityContext": {"sysctls": [{"name": "net/ipv4/tcp_notsent_lowat"}]}}});
         for (allowed, count) in [("kernel.*", 1), ("net.ipv4.*", 0), ("net.ipv4.tcp_notsent_lowat", 0)] {
             let settings = settings(&[], "", json!({"allowedUnsafeSysctls": [allowed]}));
-            assert_eq!(survey(settings, [V1_37, V1_36], "Pod", pod.clone()).losses.len(), count, "{allowed}");
+            assert_eq!(scan(settings, [V1_37, V1_36], "Pod", pod.clone()).losses.len(), count, "{allowed}");
         }
     }
 
@@ -303,9 +303,9 @@ mod tests {
         ] {
             let rule = json!({"operations": [operation], "apiGroups": [group], "resources": [resource]});
             let object = json!({"webhooks": [{"name": "w", "rules": [rule]}]});
-            assert_eq!(survey(Settings::default(), [V1_36, V1_37], WEBHOOKS[0], object).risks.len(), count, "{rule}");
+            assert_eq!(scan(Settings::default(), [V1_36, V1_37], WEBHOOKS[0], object).risks.len(), count, "{rule}");
         }
         let throttled = settings(&[], "", json!({"memoryThrottlingFactor": 0.9}));
-        assert!(survey(throttled, [V1_36, V1_37], "Pod", json!({})).risks().contains("MemoryQoS=false for kubelet"));
+        assert!(scan(throttled, [V1_36, V1_37], "Pod", json!({})).risks().contains("MemoryQoS=false for kubelet"));
     }
 }

@@ -62,7 +62,7 @@ impl Peers {
     }
 
     /// Returns the hosts that have a daemon at another version than `target`, control-plane nodes first.
-    pub fn unmoved(&self, target: Version) -> Vec<String> {
+    pub fn hosts_not_at(&self, target: Version) -> Vec<String> {
         let differs =
             |name: &String| self.kubelets.get(name).and_then(|it| emulated(it)).is_some_and(|it| it != target);
         let servers = self.api_servers.iter().filter(|(name, at)| **at != Some(target) || differs(name));
@@ -120,7 +120,7 @@ mod tests {
                     while step(&mut hosts, host, target) {}
                 }
                 assert_eq!(hosts, [Versions::all(target); 4], "{state:?}");
-                assert_eq!(observe(&state).unmoved(target).is_empty(), state == hosts);
+                assert_eq!(observe(&state).hosts_not_at(target).is_empty(), state == hosts);
             }
         }
         assert_eq!(states.len(), 8 + 15);

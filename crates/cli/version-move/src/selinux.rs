@@ -30,7 +30,7 @@ enum Mount {
 
 /// Collects CSIDrivers, then PersistentVolumes, then pods.
 #[derive(Default)]
-pub struct Sharing {
+pub struct VolumeSharing {
     drivers: BTreeSet<String>,
     /// The volume behind each PVC, by namespace and name.
     claims: BTreeMap<(String, String), String>,
@@ -42,7 +42,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-impl Sharing {
+impl VolumeSharing {
     pub fn add_driver(&mut self, driver: &Value) {
         self.drivers.extend((driver["spec"]["seLinuxMount"] == true).then(|| meta::name(driver).to_owned()));
     }
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     fn conflicts(driver: &str, volume: &Value, contexts: [(&Value, &Value); 2]) -> Vec<String> {
-        let mut sharing = Sharing::default();
+        let mut sharing = VolumeSharing::default();
         sharing.add_driver(&json!({"metadata": {"name": driver}, "spec": {"seLinuxMount": true}}));
         sharing.add_driver(&json!({"metadata": {"name": "plain"}, "spec": {"seLinuxMount": false}}));
         for (name, (pod, container)) in ["a", "b"].into_iter().zip(contexts) {

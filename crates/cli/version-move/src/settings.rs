@@ -89,7 +89,7 @@ pub fn users(gate: Gate) -> &'static [&'static str] {
     }
 }
 
-/// A move between two versions, with the settings that stay.
+/// A move between two versions, with the user's settings, which it does not change.
 #[derive(Clone, Debug)]
 pub struct Change {
     pub(crate) settings: Settings,

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::link::Link;
 use crate::node::{LOG, Node};
-use crate::policy::{Actions, Heard, Ingress, Input, Policy, TICK};
+use crate::policy::{Actions, Ingress, Input, Policy, Received, TICK};
 
 /// How often the list of peers is read, an address that something else removed is restored, and a failure is retried.
 const REFRESH_TICKS: u32 = 10;
@@ -51,16 +51,16 @@ impl<'a> Assignment<'a> {
             if tick == 0 && self.link.is_none() {
                 self.link = self.or_close(Link::open(self.node.address()));
             }
-            let received = self.link.as_ref().map_or(Ok(Heard::Nothing), |link| link.receive(self.ip));
+            let received = self.link.as_ref().map_or(Ok(Received::Nothing), |link| link.receive(self.ip));
             let input = Input {
                 is_leader: *is_leader.borrow(),
-                heard: self.or_close(received).unwrap_or(Heard::Nothing),
+                received: self.or_close(received).unwrap_or(Received::Nothing),
                 ingress: *ingress.borrow(),
                 peers: peers.len(),
                 rank: peers.iter().filter(|peer| **peer < self.node.address()).count(),
             };
             let actions = policy.tick(input);
-            let now = (actions.hold, input.is_leader);
+            let now = (actions.has_address, input.is_leader);
             if now != before && now == (true, false) {
                 tracing::warn!(target: LOG, ip = %self.ip, "holding the virtual IP without the Lease");
             }
@@ -79,7 +79,7 @@ impl<'a> Assignment<'a> {
     }
 
     async fn assign(&self, actions: Actions) -> anyhow::Result<()> {
-        let wanted = BTreeSet::from_iter(actions.hold.then_some(self.ip));
+        let wanted = BTreeSet::from_iter(actions.has_address.then_some(self.ip));
         self.addresses.sync(&wanted, &[self.ip.to_string().parse()?], &[self.node.address()]).await?;
         if actions.announce { self.addresses.announce_again(self.ip).await } else { Ok(()) }
     }

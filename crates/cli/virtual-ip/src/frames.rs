@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::policy::Heard;
+use crate::policy::Received;
 
 pub type Mac = [u8; 6];
 
@@ -58,12 +58,12 @@ fn checksum(bytes: &[u8]) -> u16 {
 /// Returns what a received frame says about `virtual_ip`.
 ///
 /// Frames from `own` MAC addresses are ignored: Linux answers for an address on all its interfaces on a link.
-pub fn classify(frame: &[u8], virtual_ip: IpAddr, own: &[Mac]) -> Heard {
+pub fn classify(frame: &[u8], virtual_ip: IpAddr, own: &[Mac]) -> Received {
     match parse(frame).filter(|_| field(frame, 6).is_some_and(|sender: Mac| !own.contains(&sender))) {
-        None => Heard::Nothing,
-        Some((ip, _)) if ip != virtual_ip => Heard::Neighbor,
-        Some((_, true)) => Heard::Announcement,
-        Some((_, false)) => Heard::Holder,
+        None => Received::Nothing,
+        Some((ip, _)) if ip != virtual_ip => Received::Neighbor,
+        Some((_, true)) => Received::Announcement,
+        Some((_, false)) => Received::Holder,
     }
 }
 
@@ -114,10 +114,10 @@ mod tests {
     #[test]
     fn arp_frames_are_classified_by_their_sender() {
         for (mac, source, target, expected) in [
-            (OTHER, "192.0.2.9", "192.0.2.9", Heard::Announcement),
-            (OTHER, "192.0.2.9", "192.0.2.1", Heard::Holder),
-            (OTHER, "192.0.2.2", "192.0.2.9", Heard::Neighbor),
-            (OWN, "192.0.2.9", "192.0.2.9", Heard::Nothing),
+            (OTHER, "192.0.2.9", "192.0.2.9", Received::Announcement),
+            (OTHER, "192.0.2.9", "192.0.2.1", Received::Holder),
+            (OTHER, "192.0.2.2", "192.0.2.9", Received::Neighbor),
+            (OWN, "192.0.2.9", "192.0.2.9", Received::Nothing),
         ] {
             assert_eq!(classify(&frame(mac, source, target), ip("192.0.2.9"), &[OWN]), expected, "{source} {target}");
         }
@@ -128,11 +128,11 @@ mod tests {
         let mut routed = advertisement("fd00::9", 0x20);
         routed[21] = 254;
         for (frame, expected) in [
-            (advertisement("fd00::9", 0x20), Heard::Announcement),
-            (advertisement("fd00::9", 0x60), Heard::Holder),
-            (advertisement("fd00::2", 0x60), Heard::Neighbor),
-            (frame(OTHER, "fd00::2", "fd00::9"), Heard::Nothing),
-            (routed, Heard::Nothing),
+            (advertisement("fd00::9", 0x20), Received::Announcement),
+            (advertisement("fd00::9", 0x60), Received::Holder),
+            (advertisement("fd00::2", 0x60), Received::Neighbor),
+            (frame(OTHER, "fd00::2", "fd00::9"), Received::Nothing),
+            (routed, Received::Nothing),
         ] {
             assert_eq!(classify(&frame, ip("fd00::9"), &[OWN]), expected);
         }
@@ -157,7 +157,7 @@ mod tests {
                 let mut frame = whole.clone();
                 frame[rng.random_range(0..whole.len())] = rng.random();
                 frame.truncate(rng.random_range(0..2 * whole.len()));
-                let is_claim = classify(&frame, ip(address), &[OWN]) >= Heard::Holder;
+                let is_claim = classify(&frame, ip(address), &[OWN]) >= Received::Holder;
                 assert!(!is_claim || frame.get(place.clone()) == whole.get(place.clone()), "{frame:?}");
             }
         }

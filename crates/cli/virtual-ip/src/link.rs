@@ -14,7 +14,7 @@ use nix::sys::socket::LinkAddr;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use crate::frames::{self, Mac};
-use crate::policy::Heard;
+use crate::policy::Received;
 
 const MAX_FRAME_BYTES: u8 = 128;
 const MAX_FRAMES_PER_READ: usize = 4096;
@@ -79,16 +79,16 @@ impl Link {
     }
 
     /// Returns the most significant thing that was received since the last call.
-    pub fn receive(&self, virtual_ip: IpAddr) -> anyhow::Result<Heard> {
-        let (mut heard, mut frame) = (Heard::Nothing, [0; MAX_FRAME_BYTES as usize]);
+    pub fn receive(&self, virtual_ip: IpAddr) -> anyhow::Result<Received> {
+        let (mut received, mut frame) = (Received::Nothing, [0; MAX_FRAME_BYTES as usize]);
         for _ in 0..MAX_FRAMES_PER_READ {
             match (&self.socket).read(&mut frame) {
-                Ok(length) => heard = heard.max(frames::classify(&frame[..length], virtual_ip, &self.own_macs)),
+                Ok(length) => received = received.max(frames::classify(&frame[..length], virtual_ip, &self.own_macs)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error).context("failed to receive from the node's interface"),
             }
         }
-        Ok(heard)
+        Ok(received)
     }
 
     /// Asks the host that has `target` to respond.

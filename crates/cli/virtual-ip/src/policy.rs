@@ -40,7 +40,7 @@ pub enum Ingress {
 
 /// What other hosts have sent since the last tick. Later variants include the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Heard {
+pub enum Received {
     Nothing,
     /// Any host.
     Neighbor,
@@ -53,7 +53,7 @@ pub enum Heard {
 #[derive(Clone, Copy, Debug)]
 pub struct Input {
     pub is_leader: bool,
-    pub heard: Heard,
+    pub received: Received,
     pub ingress: Ingress,
     /// The number of other control-plane nodes.
     pub peers: usize,
@@ -64,7 +64,7 @@ pub struct Input {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
     /// Whether the interface must have the address.
-    pub hold: bool,
+    pub has_address: bool,
     /// Whether to announce it now.
     pub announce: bool,
     /// Whether to ask now who has it.
@@ -75,11 +75,11 @@ pub struct Actions {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Holds the Lease and the address. Becomes `Keeping` without the Lease.
+    /// Holds the Lease and the address. Becomes `HoldingWithoutLease` without the Lease.
     Leading { ticks: u32 },
     /// Holds only the address. Becomes `Standby` on an announcement, a lasting conflict or isolation.
-    Keeping { conflict: u32 },
-    /// Holds neither. Becomes `Keeping` when the address has been `unserved` for long enough.
+    HoldingWithoutLease { conflict: u32 },
+    /// Holds neither. Becomes `HoldingWithoutLease` when the address has been `unserved` for long enough.
     Standby { unserved: u32 },
 }
 
@@ -105,10 +105,10 @@ impl Policy {
 
     pub fn tick(&mut self, input: Input) -> Actions {
         let age = |ticks: u32, is_reset: bool| if is_reset { 0 } else { ticks.saturating_add(1) };
-        self.since_announcement = age(self.since_announcement, input.heard == Heard::Announcement);
-        self.since_holder = age(self.since_holder, input.heard >= Heard::Holder);
+        self.since_announcement = age(self.since_announcement, input.received == Received::Announcement);
+        self.since_holder = age(self.since_holder, input.received >= Received::Holder);
         // A leader reaches a quorum, and a node without peers has nobody to be cut off from.
-        let is_connected = input.heard >= Heard::Neighbor || input.is_leader || input.peers == 0;
+        let is_connected = input.received >= Received::Neighbor || input.is_leader || input.peers == 0;
         self.since_neighbor = age(self.since_neighbor, is_connected);
         let (state, announce) = self.next(input);
         self.state = state;
@@ -116,7 +116,7 @@ impl Policy {
         let probe_address = is_leaderless && self.since_probe >= PROBE_PERIOD - 1;
         self.since_probe = age(self.since_probe, probe_address);
         Actions {
-            hold: !matches!(state, State::Standby { .. }),
+            has_address: !matches!(state, State::Standby { .. }),
             announce,
             probe_address,
             probe_neighbors: probe_address && self.since_neighbor > PROBE_PERIOD,
@@ -132,19 +132,27 @@ impl Policy {
                 (State::Leading { ticks }, ticks == 0)
             }
             _ if input.is_leader => (State::Leading { ticks: 0 }, true),
-            _ if input.heard == Heard::Announcement || self.since_neighbor >= ISOLATION => STANDBY,
-            State::Leading { .. } => (State::Keeping { conflict: 0 }, false),
-            State::Keeping { conflict } if input.heard == Heard::Holder && conflict >= CONFLICT_YIELD => STANDBY,
-            State::Keeping { conflict } => {
-                let is_contested =
-                    input.heard == Heard::Holder || (conflict > 0 && self.since_holder <= 2 * PROBE_PERIOD);
-                let conflict = if is_contested { conflict + 1 } else { 0 };
-                (State::Keeping { conflict }, conflict == CONFLICT_ANNOUNCE)
-            }
-            State::Standby { .. } if input.heard == Heard::Holder && input.ingress != Ingress::UpButHolderDown => {
+            _ if input.received == Received::Announcement || self.since_neighbor >= ISOLATION => STANDBY,
+            State::Leading { .. } => (State::HoldingWithoutLease { conflict: 0 }, false),
+            State::HoldingWithoutLease { conflict }
+                if input.received == Received::Holder && conflict >= CONFLICT_YIELD =>
+            {
                 STANDBY
             }
-            State::Standby { unserved } if unserved >= takeover_delay(input) => (State::Keeping { conflict: 0 }, true),
+            State::HoldingWithoutLease { conflict } => {
+                let is_contested =
+                    input.received == Received::Holder || (conflict > 0 && self.since_holder <= 2 * PROBE_PERIOD);
+                let conflict = if is_contested { conflict + 1 } else { 0 };
+                (State::HoldingWithoutLease { conflict }, conflict == CONFLICT_ANNOUNCE)
+            }
+            State::Standby { .. }
+                if input.received == Received::Holder && input.ingress != Ingress::UpButHolderDown =>
+            {
+                STANDBY
+            }
+            State::Standby { unserved } if unserved >= takeover_delay(input) => {
+                (State::HoldingWithoutLease { conflict: 0 }, true)
+            }
             State::Standby { unserved } => (State::Standby { unserved: unserved + 1 }, false),
         }
     }

@@ -33,7 +33,7 @@ pub struct Outcome {
 pub fn during(kubeconfig: &Path, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Outcome> {
     let is_done = AtomicBool::new(false);
     // The work finds the client connected.
-    let (text, api) = (std::fs::read(kubeconfig)?, Api::by(kubeconfig)?);
+    let (text, api) = (std::fs::read(kubeconfig)?, Api::from_file(kubeconfig)?);
     eventually(PATIENCE, || api.get("/readyz"))?;
     let (done, outcome) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write(kubeconfig, text, api, &is_done));
@@ -42,7 +42,7 @@ pub fn during(kubeconfig: &Path, work: impl FnOnce() -> anyhow::Result<()>) -> a
         (done, writer.join().expect("the writer does not panic"))
     });
     let outcome = done.and(outcome)?;
-    let all = eventually(PATIENCE, || Api::by(kubeconfig)?.list(MAPS))?;
+    let all = eventually(PATIENCE, || Api::from_file(kubeconfig)?.list(MAPS))?;
     let there: BTreeSet<&str> = all.iter().filter_map(|map| map["metadata"]["name"].as_str()).collect();
     let lost: Vec<&String> = outcome.acknowledged.iter().filter(|name| !there.contains(name.as_str())).collect();
     ensure!(lost.is_empty() && !outcome.acknowledged.is_empty(), "lost: {lost:?}");
@@ -85,7 +85,7 @@ fn write(kubeconfig: &Path, mut text: Vec<u8>, mut api: Api, is_done: &AtomicBoo
     while !is_done.load(Ordering::Relaxed) || (has_failed && last.elapsed() < TIMEOUT) {
         let now = std::fs::read(kubeconfig)?;
         if now != text {
-            (text, api) = (now, Api::by(kubeconfig)?);
+            (text, api) = (now, Api::from_file(kubeconfig)?);
         }
         let answer = api.post(MAPS, &json!({"metadata": {"generateName": "load-"}}));
         has_failed = answer.is_err();

@@ -34,7 +34,6 @@ pub struct PodStop {
     pub groups: Vec<Vec<ContainerStop>>,
 }
 
-/// One running container.
 #[derive(Debug)]
 pub struct ContainerStop {
     pub id: String,

@@ -81,7 +81,7 @@ fn download(url: &str) -> anyhow::Result<String> {
 pub fn create(api: &Api, crds: &[Value]) -> anyhow::Result<()> {
     crds.iter().try_for_each(|crd| api.post(CRDS, crd).map(drop))?;
     crds.iter().filter_map(|crd| crd["metadata"]["name"].as_str()).try_for_each(|name| {
-        system::until(TIMEOUT, || {
+        system::retry(TIMEOUT, || {
             ensure!(
                 has_condition(&api.get(&format!("{CRDS}/{name}"))?, "Established"),
                 "CRD {name} is not established"

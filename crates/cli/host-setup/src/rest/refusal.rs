@@ -17,7 +17,7 @@ const MARKERS: [&str; 7] = [
     "status unknown for quota",
     "violates PodSecurity",
 ];
-/// How long a node may take to report itself before each check for a refusal.
+/// The time between two checks for a refusal.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// A webhook may take 30 s to fail.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(35);
@@ -48,7 +48,7 @@ impl Refused {
     }
 }
 
-/// Finds out whether admission keeps a kubelet from reporting itself, while a command waits for that.
+/// Checks at intervals whether admission refuses a kubelet's writes, while a command waits for its Node to be Ready.
 #[derive(Debug)]
 pub struct NodeProbe {
     last: Instant,

@@ -10,8 +10,8 @@ use anyhow::{bail, ensure};
 use local_volumes::format_bytes;
 use local_volumes::moves::{Progress, Space};
 
-use super::kubelets::{End, Kubelets};
-use super::objects::{checkpoint, print_progress};
+use super::kubelets::{Endpoint, Kubelets};
+use super::objects::{print_progress, step_finished};
 use super::state::Job;
 
 /// rsync's exit codes for files that changed or vanished while it read them.
@@ -24,7 +24,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the target, and checks that the data fits.
 pub fn prepare(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
-    measure(kubelets, job).map(|_| checkpoint("prepare"))
+    measure(kubelets, job).map(|_| step_finished("prepare"))
 }
 
 /// Returns the size of the source's data, if the target has room for it.
@@ -69,18 +69,22 @@ fn pass(kubelets: &Kubelets, job: &Job<'_>, kind: &str, list: &[u8], total: Opti
             print_progress(&line);
         }
     };
-    let source =
-        End { node: job.source_node(), volume: job.source_name(), operation: format!("send?run={}", job.state.run) };
-    let target = End { node: &job.state.node, volume: &job.state.target, operation: format!("receive?pass={kind}") };
+    let source = Endpoint {
+        node: job.source_node(),
+        volume: job.source_name(),
+        operation: format!("send?run={}", job.state.run),
+    };
+    let target =
+        Endpoint { node: &job.state.node, volume: &job.state.target, operation: format!("receive?pass={kind}") };
     let result = kubelets.copy(&source, &target, list, show);
     if is_terminal {
         let _ = write!(std::io::stderr(), "\r\x1b[K");
     }
-    checkpoint("copy");
+    step_finished("copy");
     result
 }
 
-fn expect(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Progress> {
+fn check_exit_code(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Progress> {
     let code = progress.exit_code.unwrap_or(-1);
     ensure!(
         code == 0 || tolerated.contains(&code) || !progress.messages.iter().any(|line| line.contains("No space left")),
@@ -96,7 +100,8 @@ fn expect(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Progress> {
 /// Copies the volume while its pods run. Returns whether all files that stay unchanged from now on are verified.
 pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
     let (key, total) = (&job.key, measure(kubelets, job)?);
-    let run = |kind: &str, total: Option<u64>| expect(pass(kubelets, job, kind, &[], total)?, &[PARTIAL, VANISHED]);
+    let run =
+        |kind: &str, total: Option<u64>| check_exit_code(pass(kubelets, job, kind, &[], total)?, &[PARTIAL, VANISHED]);
     print_progress(&format!("{key}: copying {} from {} to {}", format_bytes(total), job.source_node(), job.state.node));
     run("quick", Some(total))?;
     print_progress(&format!("{key}: verifying checksums"));
@@ -111,7 +116,7 @@ pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
     let is_verified = last.exit_code != Some(PARTIAL);
     // A busy file can cause that exit code too. Pausing the pods is pointless if the target cannot hold a file at all.
     if last.messages.iter().any(|line| ["No space left", "not supported"].iter().any(|text| line.contains(text))) {
-        expect(last, &[VANISHED])?;
+        check_exit_code(last, &[VANISHED])?;
     }
     // Copying and syncing more data now shortens the pause.
     run("quick", None)?;
@@ -120,11 +125,12 @@ pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
 }
 
 /// Makes the target an exact and durable copy of the paused source.
-pub fn last(kubelets: &Kubelets, job: &Job<'_>, is_verified: bool) -> anyhow::Result<()> {
+pub fn final_pass(kubelets: &Kubelets, job: &Job<'_>, is_verified: bool) -> anyhow::Result<()> {
     print_progress(&format!("{}: copying and verifying the last changes", job.key));
     let changed = kubelets.post(job.source_node(), job.source_name(), &format!("changes?run={}", job.state.run))?;
     let mut changed = changed.filter(|_| is_verified);
-    let changes = |kind: &str, list: &[u8]| anyhow::Ok(expect(pass(kubelets, job, kind, list, None)?, &[])?.changes);
+    let changes =
+        |kind: &str, list: &[u8]| anyhow::Ok(check_exit_code(pass(kubelets, job, kind, list, None)?, &[])?.changes);
     for _ in 0..ATTEMPTS {
         changes("quick", &[])?;
         let differences = match &changed {

@@ -34,7 +34,7 @@ pub struct Kubelets {
 }
 
 /// One side of a copy.
-pub struct End<'a> {
+pub struct Endpoint<'a> {
     pub node: &'a str,
     pub volume: &'a str,
     pub operation: String,
@@ -70,7 +70,7 @@ impl Kubelets {
     /// Runs an operation, and returns its response unless that has no content.
     pub fn post(&self, node: &str, volume: &str, operation: &str) -> anyhow::Result<Option<Vec<u8>>> {
         self.block_on(async {
-            let response = self.send(&End { node, volume, operation: operation.to_owned() }, false).await?;
+            let response = self.send(&Endpoint { node, volume, operation: operation.to_owned() }, false).await?;
             let has_content = response.status() != StatusCode::NO_CONTENT;
             Ok(has_content.then_some(timeout(IDLE_TIMEOUT, read(response)).await??))
         })
@@ -81,8 +81,8 @@ impl Kubelets {
         Ok(serde_json::from_slice(&self.post(node, volume, operation)?.unwrap_or_default())?)
     }
 
-    async fn send(&self, end: &End<'_>, upgrades: bool) -> anyhow::Result<Response<Body>> {
-        let (End { node, volume, operation }, began) = (end, Instant::now());
+    async fn send(&self, end: &Endpoint<'_>, upgrades: bool) -> anyhow::Result<Response<Body>> {
+        let (Endpoint { node, volume, operation }, began) = (end, Instant::now());
         loop {
             let mut request = Request::post(format!("/api/v1/nodes/{node}/proxy/{ROUTE}/{volume}/{operation}"));
             if upgrades {
@@ -90,7 +90,7 @@ impl Kubelets {
             }
             let response = tokio::select! {
                 response = self.client.send(request.body(Body::empty())?) => response?,
-                () = self.lost(node) => bail!("node {node} does not respond"),
+                () = self.unreachable(node) => bail!("node {node} does not respond"),
             };
             let status = response.status();
             if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
@@ -107,7 +107,7 @@ impl Kubelets {
     }
 
     /// Returns when a node stops answering. An operation on a large volume can take any time.
-    async fn lost(&self, node: &str) {
+    async fn unreachable(&self, node: &str) {
         loop {
             sleep(PROBE_INTERVAL).await;
             let Ok(request) = Request::get(format!("/api/v1/nodes/{node}/proxy/healthz")).body(Body::empty()) else {
@@ -120,15 +120,15 @@ impl Kubelets {
         }
     }
 
-    async fn open(&self, end: &End<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
+    async fn open(&self, end: &Endpoint<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
         Ok(TokioIo::new(hyper::upgrade::on(self.send(end, true).await?).await?))
     }
 
     /// Connects the rsync processes of two kubelets, and returns the target's result. `list` is sent to the target first.
     pub fn copy(
         &self,
-        source: &End<'_>,
-        target: &End<'_>,
+        source: &Endpoint<'_>,
+        target: &Endpoint<'_>,
         list: &[u8],
         show: impl FnMut(&Progress),
     ) -> anyhow::Result<Progress> {
@@ -136,9 +136,9 @@ impl Kubelets {
             let (from_source, to_source) = io::split(self.open(source).await?);
             let (from_target, mut to_target) = io::split(self.open(target).await?);
             to_target.write_all(list).await?;
-            let lost = |end: &End<'_>| format!("lost the connection to node {}", end.node);
-            let sent = async { relay(from_source, to_target, |_| ()).await.with_context(|| lost(source)) };
-            let received = async { relay(from_target, to_source, show).await.with_context(|| lost(target)) };
+            let unreachable = |end: &Endpoint<'_>| format!("lost the connection to node {}", end.node);
+            let sent = async { relay(from_source, to_target, |_| ()).await.with_context(|| unreachable(source)) };
+            let received = async { relay(from_target, to_source, show).await.with_context(|| unreachable(target)) };
             let (sent, mut received) = tokio::try_join!(sent, received)?;
             received.messages.extend(sent.messages);
             Ok(received)

@@ -17,10 +17,10 @@ const BINDING_PREFIXES: [&str; 4] =
 /// The StatefulSet controller expands a PVC to the size of its template, unless this annotation has that size.
 const APPLIED_SIZE: &str = "coxswain.io/template-storage";
 
-/// A target names at most this many of the PVs that had its data before.
+/// Limits the list of earlier PVs in a target's `REPLACES` annotation.
 const MAX_REPLACED: usize = 32;
 
-fn is_carried(annotation: &str) -> bool {
+fn is_copied(annotation: &str) -> bool {
     !BINDING_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 
@@ -47,13 +47,13 @@ pub fn target(
     let (mut class, kind) = (class.clone(), if old.local.is_some() { "local" } else { "hostPath" });
     class.metadata.annotations.get_or_insert_default().insert(VOLUME_TYPE.to_owned(), kind.to_owned());
     let mut volume = local_volumes::new_volume(&state.target, &class, node, spec);
-    let carried = source.metadata.annotations.clone().into_iter().flatten();
-    let carried = carried.filter(|(key, _)| is_carried(key) && !key.starts_with("kubectl.kubernetes.io/"));
+    let copied = source.metadata.annotations.clone().into_iter().flatten();
+    let copied = copied.filter(|(key, _)| is_copied(key) && !key.starts_with("kubectl.kubernetes.io/"));
     let name = source.metadata.name.clone().unwrap_or_default();
     let earlier = local_volumes::Record::of(source, "").into_iter().flat_map(|record| record.replaces);
     let replaces = Vec::from_iter([name.clone()].into_iter().chain(earlier).take(MAX_REPLACED)).join(",");
     let own = [(INCOMING.to_owned(), name), (REPLACES.to_owned(), replaces)];
-    volume.metadata.annotations.get_or_insert_default().extend(carried.chain(own));
+    volume.metadata.annotations.get_or_insert_default().extend(copied.chain(own));
     volume.metadata.labels.clone_from(&source.metadata.labels);
     volume
 }
@@ -65,7 +65,7 @@ pub fn claim(old: &Value, state: &Move) -> Value {
         api::meta::copy(&mut new["metadata"], &old["metadata"], field);
     }
     if let Some(annotations) = new["metadata"].get_mut("annotations").and_then(Value::as_object_mut) {
-        annotations.retain(|key, _| is_carried(key) || key == OLD_CLASS);
+        annotations.retain(|key, _| is_copied(key) || key == OLD_CLASS);
         annotations.get_mut(OLD_CLASS).into_iter().for_each(|class| *class = json!(state.class));
     }
     (new["spec"]["volumeName"], new["spec"]["storageClassName"]) = (json!(state.target), json!(state.class));

@@ -110,7 +110,7 @@ pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
 }
 
 /// Lets pods start again after a failure before the switch, and returns the error with what the user can do.
-fn recover(jobs: &mut [Job<'_>], error: &anyhow::Error) -> anyhow::Error {
+fn resume_after_failure(jobs: &mut [Job<'_>], error: &anyhow::Error) -> anyhow::Error {
     if jobs.iter().any(|job| job.state.is_committed()) {
         return anyhow!("{UNFINISHED}: {error:#}");
     }
@@ -143,7 +143,7 @@ struct Mover<'a> {
 impl<'a> Mover<'a> {
     /// Moves PVCs that share pods.
     fn group(&mut self, group: &BTreeSet<String>) -> anyhow::Result<()> {
-        let settled = self.settle(group)?;
+        let settled = self.finish_earlier_moves(group)?;
         if self.options.abort {
             for (name, line) in state::orphan_abandoned(self.api, group)? {
                 self.results.push((json!({"result": "cancelled", "volume": name}), line));
@@ -168,15 +168,15 @@ impl<'a> Mover<'a> {
         }
         let sources = Vec::from_iter(jobs.iter().map(|job| job.source_name().to_owned()));
         let paused = state::with_heartbeat(self.api, &sources, || {
-            let paused = self.copy_and_commit(&mut jobs).map_err(|error| recover(&mut jobs, &error))?;
+            let paused = self.copy_and_commit(&mut jobs).map_err(|error| resume_after_failure(&mut jobs, &error))?;
             jobs.iter_mut().try_for_each(|job| self.finish(job)).map(|()| paused)
         })?;
         print_progress(&format!("Pods can start again after a pause of {:.1} s", paused.elapsed().as_secs_f64()));
         Ok(())
     }
 
-    /// Completes what earlier runs decided, or aborts on request. Returns whether a move was completed.
-    fn settle(&mut self, group: &BTreeSet<String>) -> anyhow::Result<bool> {
+    /// Finishes the switches and aborts of earlier runs, or aborts on request. Returns whether a move was completed.
+    fn finish_earlier_moves(&mut self, group: &BTreeSet<String>) -> anyhow::Result<bool> {
         let (mut settled, jobs) = (false, state::unfinished(self.api, group)?);
         ensure!(
             !self.options.abort || jobs.iter().all(|job| job.state.phase != Phase::Switching),
@@ -207,7 +207,7 @@ impl<'a> Mover<'a> {
         let paused = Instant::now();
         jobs.iter_mut().try_for_each(Job::pause)?;
         pods::stop(self.api, self.options, &keys, || self.kubelets.check_interrupt())?;
-        jobs.iter().zip(verified).try_for_each(|(job, verified)| copy::last(self.kubelets, job, verified))?;
+        jobs.iter().zip(verified).try_for_each(|(job, verified)| copy::final_pass(self.kubelets, job, verified))?;
         self.kubelets.check_interrupt()?;
         if let [leader, others @ ..] = jobs {
             others.iter_mut().try_for_each(|job| job.follow(leader.source_name()))?;

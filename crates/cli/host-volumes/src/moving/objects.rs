@@ -55,7 +55,7 @@ pub fn list<T: DeserializeOwned>(api: &Api, path: &str) -> anyhow::Result<Vec<T>
 
 /// Polls until `attempt` returns a value. Its errors end the wait.
 pub fn wait<T>(
-    patience: Duration,
+    timeout: Duration,
     what: &str,
     mut attempt: impl FnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
@@ -64,7 +64,7 @@ pub fn wait<T>(
         if let Some(value) = attempt()? {
             return Ok(value);
         }
-        ensure!(began.elapsed() < patience, "timed out after {} s waiting for {what}", patience.as_secs());
+        ensure!(began.elapsed() < timeout, "timed out after {} s waiting for {what}", timeout.as_secs());
         std::thread::sleep(POLL.max(began.elapsed() / 20));
     }
 }
@@ -75,7 +75,7 @@ pub fn print_progress(line: &str) {
 }
 
 /// Marks the end of a step that changed something. Test builds can be made to crash after any step, or a named one.
-pub fn checkpoint(step: &str) {
+pub fn step_finished(step: &str) {
     tracing::debug!(step, "finished a step of a volume move");
     fail::fail_point!("volume-move", |_| std::process::exit(137));
     fail::fail_point!(&format!("volume-move-{step}"), |_| std::process::exit(137));

@@ -18,7 +18,7 @@ use super::pods;
 const SKIPPED_PLUGINS: [&str; 3] = ["DefaultPreemption", "DynamicResources", "NodeVolumeLimits"];
 
 /// Returns, by node name, why one of `users` could not run there. `moving` are the PVCs that would be on that node.
-pub fn objections(
+pub fn unfit_nodes(
     api: &Api,
     nodes: &[Node],
     users: &[Value],
@@ -41,11 +41,11 @@ pub fn objections(
             staying.push(name);
         }
         pod.claims = staying.into();
-        for opinion in scheduling::explain::explain(&profile, &snapshot, &pod, None).nodes {
+        for result in scheduling::explain::explain(&profile, &snapshot, &pod, None).nodes {
             let pinned = sets_node_name(user).then(|| "its template sets nodeName".to_owned());
-            let reason = opinion.against.into_iter().map(|(_, why)| why).next().or(pinned);
+            let reason = result.against.into_iter().map(|(_, why)| why).next().or(pinned);
             found.extend(
-                reason.map(|why| (opinion.node.to_string(), format!("pod {} would not fit: {why}", pods::key(user)))),
+                reason.map(|why| (result.node.to_string(), format!("pod {} would not fit: {why}", pods::key(user)))),
             );
         }
     }

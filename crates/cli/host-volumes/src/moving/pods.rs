@@ -10,7 +10,7 @@ use host_setup::rest::{Api, each, has_condition};
 use serde_json::{Value, json};
 
 use super::Options;
-use super::objects::{self, checkpoint, print_progress};
+use super::objects::{self, print_progress, step_finished};
 
 /// How long a pod may take to disappear after its grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -53,7 +53,7 @@ pub fn users(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
 pub fn check(api: &Api, options: &Options, pods: &[Value]) -> anyhow::Result<()> {
     let running = Vec::from_iter(pods.iter().filter(|pod| node(pod).is_some() && !meta::is_deleting(pod)));
     for pod in &running {
-        if let Some(why) = loss(pod).filter(|_| !options.force) {
+        if let Some(why) = reason_not_recreated(pod).filter(|_| !options.force) {
             bail!("pod {} {why}; wait for it to end or delete it, or pass --force", key(pod));
         }
         if !options.disable_eviction {
@@ -66,7 +66,7 @@ pub fn check(api: &Api, options: &Options, pods: &[Value]) -> anyhow::Result<()>
 }
 
 /// Returns why a pod may not return after an eviction.
-fn loss(pod: &Value) -> Option<&'static str> {
+fn reason_not_recreated(pod: &Value) -> Option<&'static str> {
     let mut owners = each(&pod["metadata"]["ownerReferences"]);
     match owners.find(|owner| owner["controller"] == true) {
         None => Some("has no controller, so nothing would recreate it"),
@@ -111,7 +111,7 @@ pub fn stop(
     for pod in pods.iter().filter(|pod| !meta::is_deleting(pod)) {
         print_progress(&format!("Stopping pod {}", key(pod)));
         if options.disable_eviction { api.delete_uid(&path(pod), meta::uid(pod)) } else { evict(api, pod, "") }?;
-        checkpoint("evict");
+        step_finished("evict");
     }
     pods.iter().try_for_each(|pod| {
         let grace = Duration::from_secs(pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or_default());
@@ -145,6 +145,9 @@ mod tests {
     #[test]
     fn only_pods_that_are_replaced_without_harm_are_evicted() {
         let owned = |kind: &str| json!({"metadata": {"ownerReferences": [{"kind": kind, "controller": true}]}});
-        assert_eq!([json!({}), owned("Job"), owned("ReplicaSet")].map(|pod| loss(&pod).is_some()), [true, true, false]);
+        assert_eq!(
+            [json!({}), owned("Job"), owned("ReplicaSet")].map(|pod| reason_not_recreated(&pod).is_some()),
+            [true, true, false]
+        );
     }
 }

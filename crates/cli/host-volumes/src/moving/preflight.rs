@@ -48,7 +48,7 @@ fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
     claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
 }
 
-/// A PVC of a group, and where it is to go. The node in `state` is set last.
+/// A PVC of a group, and its planned move. The node in `state` is set last.
 struct Member {
     key: String,
     claim: PersistentVolumeClaim,
@@ -62,7 +62,7 @@ impl Member {
         key: &str,
         claim: PersistentVolumeClaim,
         source: PersistentVolume,
-        asked: Option<&Options>,
+        requested: Option<&Options>,
     ) -> anyhow::Result<Self> {
         let earlier = Move::of(&source).transpose()?;
         let mut state = earlier.clone().unwrap_or_default();
@@ -75,7 +75,7 @@ impl Member {
             state.target = format!("pvc-{}", uuid::Uuid::new_v4());
             state.class = class_of(&claim).to_owned();
         }
-        if let Some(options) = asked {
+        if let Some(options) = requested {
             state.class = options.to_class.clone().unwrap_or(state.class);
             state.size = options.size.clone().or(state.size);
         }
@@ -122,12 +122,12 @@ pub fn plan<'a>(
 ) -> anyhow::Result<Vec<Job<'a>>> {
     let mut members = Vec::new();
     for key in group {
-        let asked = named.contains(key).then_some(options);
+        let requested = named.contains(key).then_some(options);
         match objects::bound(api, key)? {
             Some((claim, source)) if local_volumes::directory(&source).is_some() && node_name(&source).is_some() => {
-                members.push(Member::new(key, claim, source, asked)?);
+                members.push(Member::new(key, claim, source, requested)?);
             }
-            _ if asked.is_none() => {}
+            _ if requested.is_none() => {}
             Some(_) => bail!("its volume is not of a built-in StorageClass"),
             None if api.find(&claim_path(key))?.is_some() => bail!("it is not bound, so it has no data yet"),
             None => bail!("it does not exist"),
@@ -152,12 +152,12 @@ pub fn plan<'a>(
     let (users, nodes) = (pods::users(api, &keys)?, objects::list::<Node>(api, "/api/v1/nodes")?);
     let classes = members.iter().map(|member| check_member(api, member, &nodes)).collect::<anyhow::Result<Vec<_>>>()?;
     let leaves = members.iter().any(|member| Some(member.node()) != node.as_deref());
-    let objections = placement::objections(api, &nodes, if leaves && !options.force { &users } else { &[] }, &keys)?;
+    let unfit_nodes = placement::unfit_nodes(api, &nodes, if leaves && !options.force { &users } else { &[] }, &keys)?;
     let volumes = objects::list::<PersistentVolume>(api, VOLUMES)?;
     let room = |candidate: &Node| {
         let name = candidate.metadata.name.as_deref().unwrap_or_default();
         let room = room_on(candidate, &members, &classes, &volumes).with_context(|| format!("node {name}"))?;
-        objections.get(name).map_or(Ok(room), |why| Err(anyhow!("node {name}: {why} (--force moves anyway)")))
+        unfit_nodes.get(name).map_or(Ok(room), |why| Err(anyhow!("node {name}: {why} (--force moves anyway)")))
     };
     let chosen = match &node {
         Some(name) => find_node(&nodes, name).and_then(|node| room(node).map(|_| node))?,

@@ -11,7 +11,7 @@ use local_volumes::moves::{self, DEADLINE, MOVE, Move, Phase, TAKEN_OVER};
 use serde_json::{Value, json};
 
 use super::manifests;
-use super::objects::{self, checkpoint, claim_key, claim_path, decode, find, volume_path};
+use super::objects::{self, claim_key, claim_path, decode, find, step_finished, volume_path};
 use crate::inventory::VOLUMES;
 
 /// How long the controller manager may take to act.
@@ -118,7 +118,7 @@ impl Job<'_> {
             break;
         }
         self.state = state.unwrap_or_else(|| self.state.clone());
-        checkpoint("state");
+        step_finished("state");
         Ok(())
     }
 
@@ -133,7 +133,7 @@ impl Job<'_> {
         let path = volume_path(&self.state.target);
         if self.api.find(&path)?.is_none() {
             self.api.post(VOLUMES, &json!(self.target))?;
-            checkpoint("target");
+            step_finished("target");
         }
         // This also shows that the controller manager runs, which the switch depends on.
         objects::wait(CONTROLLER_TIMEOUT, "kube-controller-manager to see the new PersistentVolume", || {
@@ -164,7 +164,7 @@ impl Job<'_> {
         Ok(state)
     }
 
-    /// Leaves the decision about this verified copy to the commit of the source PV `leader`.
+    /// Marks this copy as verified, and makes it commit when the move of the source PV `leader` does.
     pub fn follow(&mut self, leader: &str) -> anyhow::Result<()> {
         let mut state = self.verified()?;
         state.follows = Some(leader.to_owned());
@@ -177,7 +177,7 @@ impl Job<'_> {
         state.policy = source["spec"]["persistentVolumeReclaimPolicy"].as_str().map(str::to_owned);
         state.phase = Phase::Switching;
         self.write(Some(state), &json!({"persistentVolumeReclaimPolicy": "Retain"}))?;
-        checkpoint("commit");
+        step_finished("commit");
         Ok(())
     }
 
@@ -221,7 +221,7 @@ impl Job<'_> {
                 let deleted = self.api.merge(&path, &json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}}));
                 deleted.context("failed to discard the partial copy")?;
             }
-            checkpoint("discard");
+            step_finished("discard");
         }
         self.write(None, &json!({})).map(|()| kept)
     }

@@ -8,7 +8,7 @@ use local_volumes::moves::INCOMING;
 use local_volumes::switch::{ACCEPTED, Step, next};
 use serde_json::json;
 
-use super::objects::{self, checkpoint, claim_path, print_progress, volume_path};
+use super::objects::{self, claim_path, print_progress, step_finished, volume_path};
 use super::pods;
 use super::state::{self, Job};
 
@@ -74,7 +74,7 @@ fn advance(job: &Job<'_>, requires_class: bool) -> anyhow::Result<Step> {
         }
         Step::Delete => {
             api.delete_unchanged(&claim_path, claim.as_ref().context("the PVC is gone")?)?;
-            checkpoint("terminate");
+            step_finished("terminate");
             // Pods that wait for the move would keep the finalizer. None of them can have the volume mounted.
             let released = api.merge(&claim_path, &json!({"metadata": {"uid": uid, "finalizers": null}}));
             if released.is_err() && api.find(&claim_path)?.as_ref().map(meta::uid) == uid {
@@ -106,6 +106,6 @@ fn advance(job: &Job<'_>, requires_class: bool) -> anyhow::Result<Step> {
         }
         Step::Wait | Step::Done | Step::Foreign => return Ok(step),
     }
-    checkpoint(&format!("{step:?}"));
+    step_finished(&format!("{step:?}"));
     Ok(step)
 }

@@ -22,9 +22,7 @@ pub enum Role {
 /// A node as it is configured.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
-    /// The name of the Node object.
     pub name: String,
-    /// The node's role.
     pub role: Role,
     /// One address for each IP family of the cluster, with the primary family first.
     pub addresses: Vec<IpAddr>,

@@ -32,7 +32,7 @@ pub fn detect(node: &Node, former: IpAddr) -> anyhow::Result<IpAddr> {
         return daemon::flags::own_address(former.is_ipv6(), None);
     }
     let endpoints = node.api_endpoints.iter().flat_map(|endpoint| endpoint.to_socket_addrs().into_iter().flatten());
-    // A load balancer on this host says nothing about the network.
+    // A connection to a load balancer on loopback does not show this host's address.
     let endpoints = endpoints.filter(|at| at.is_ipv4() == former.is_ipv4() && !at.ip().is_loopback());
     let source = |at| Some(TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).ok()?.local_addr().ok()?.ip());
     endpoints.take(MAX_ENDPOINTS).find_map(source).context("no API server is reachable from its other addresses")

@@ -33,7 +33,6 @@ fn is_in_word(c: char) -> bool {
 }
 
 impl Moves {
-    /// Whether no address changes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

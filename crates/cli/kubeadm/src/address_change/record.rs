@@ -25,7 +25,6 @@ impl Record {
         record.with_context(|| format!("{} is corrupt: recreate it with `kubeadm change-address`", path.display()))
     }
 
-    /// Writes the record.
     pub fn save(&self, path: impl AsRef<Path>) -> anyhow::Result<()> {
         files::write(path.as_ref(), &format!("{}\n", serde_json::to_string(self)?), files::PRIVATE)
     }

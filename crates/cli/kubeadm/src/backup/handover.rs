@@ -19,14 +19,14 @@ use serde_json::{Value, json};
 use super::schedule;
 use crate::config::Host;
 use crate::paths::{self, BACKUPS, CURRENT, SNAPSHOTS};
-use crate::removal::Heir;
-use crate::sealed::{self, Files};
+use crate::removal::RemainingServer;
+use crate::shared_keys::{self, Files};
 
 pub const SECRET: &str = "kubeadm-backup-handover";
 const TICKET: &str = "ticket";
 const UNIT: &str = "kube-backup-receive";
 /// How long `reset` waits for a node to connect.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// An older Secret was left by a `reset` that was killed.
 const MAX_AGE: SignedDuration = SignedDuration::from_mins(10);
 /// The keys are at the start of an archive.
@@ -40,10 +40,10 @@ fn encryption_key() -> anyhow::Result<String> {
 }
 
 /// Lists the entries of `directories` that contain one of the `keys`. Backups of other clusters do not.
-fn holding(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
+fn containing_keys(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
     let has_key = |file: &PathBuf| {
         let mut start = Vec::new();
-        // The part of a damaged file that could be read counts.
+        // After a read error, the bytes that were read are still searched.
         let _ = File::open(file).and_then(|file| file.take(SEARCHED_BYTES).read_to_end(&mut start));
         let start = String::from_utf8_lossy(&start);
         keys.iter().any(|key| key.len() >= MIN_KEY_BYTES && start.contains(key))
@@ -55,7 +55,7 @@ fn holding(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
 
 /// Adds the fleet key to the backups: it signs orders that every host runs as root, and no backup has it.
 fn to_move(keys: &[String], directories: &[&Path], fleet_key: &Path) -> Vec<PathBuf> {
-    let mut all = holding(keys, directories);
+    let mut all = containing_keys(keys, directories);
     all.extend(fleet_key.symlink_metadata().is_ok_and(|it| it.is_file()).then(|| fleet_key.to_owned()));
     all
 }
@@ -65,8 +65,10 @@ pub fn send(host: &Host) -> anyhow::Result<()> {
     let names = host.secrets().into_iter().filter(|name| name.starts_with("pki/") && name.ends_with(".key"));
     let keys = Vec::from_iter(names.filter_map(|name| files::text(paths::etc(&name)).ok()));
     let backups = to_move(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new), fleet::KEY.as_ref());
-    let Some(heir) = (!backups.is_empty()).then(|| Heir::of(host, host.name()).ok()).flatten() else { return Ok(()) };
-    let receiver = offer(host, &heir, &backups).with_context(|| {
+    let Some(remaining) = (!backups.is_empty()).then(|| RemainingServer::of(host, host.name()).ok()).flatten() else {
+        return Ok(());
+    };
+    let receiver = offer(host, &remaining, &backups).with_context(|| {
         format!(
             "this host keeps the keys of a running cluster, because its backups could not be moved (check \
              `journalctl -u {UNIT}` on the other control-plane nodes). Move {SNAPSHOTS} and {BACKUPS} there yourself"
@@ -79,36 +81,36 @@ pub fn send(host: &Host) -> anyhow::Result<()> {
     schedule::Status::forget(&schedule::series(host)?)
 }
 
-fn offer(host: &Host, heir: &Heir, backups: &[PathBuf]) -> anyhow::Result<String> {
-    let offer = Offer::new(host.name(), listen(host, heir.at)?, backups)?;
+fn offer(host: &Host, remaining: &RemainingServer, backups: &[PathBuf]) -> anyhow::Result<String> {
+    let offer = Offer::new(host.name(), listen(host, remaining.at)?, backups)?;
     let ticket = Files::from([(TICKET.to_owned(), json!(offer.ticket).to_string())]);
     let path = format!("{SECRETS}/{SECRET}");
-    heir.api.delete(&path)?;
-    heir.api.post(SECRETS, &sealed::secret(SECRET, &ticket, &encryption_key()?))?;
-    let receiver = offer.serve(PATIENCE);
+    remaining.api.delete(&path)?;
+    remaining.api.post(SECRETS, &shared_keys::encrypt(SECRET, &ticket, &encryption_key()?))?;
+    let receiver = offer.serve(ACCEPT_TIMEOUT);
     // If this fails, kube-certs deletes it later.
-    let _ = heir.api.delete(&path);
+    let _ = remaining.api.delete(&path);
     receiver
 }
 
 /// Uses the kubelet's port, which firewalls open to control-plane nodes. The host may have lost its node address.
-fn listen(host: &Host, heir: SocketAddr) -> anyhow::Result<TcpListener> {
+fn listen(host: &Host, remaining: SocketAddr) -> anyhow::Result<TcpListener> {
     let port = crate::firewall::kubelet_port(host);
     TcpListener::bind((host.address().ip(), port)).or_else(|_| {
-        let own = daemon::flags::own_address(heir.is_ipv6(), Some(&heir.to_string()))?;
+        let own = daemon::flags::own_address(remaining.is_ipv6(), Some(&remaining.to_string()))?;
         TcpListener::bind((own, port)).with_context(|| format!("cannot listen on port {port}"))
     })
 }
 
-/// Starts [`receive`] once for each offer, in a unit that may write to the backups. `seen` is the UID of the last.
-pub fn follow(api: &Api, seen: &mut Value) -> anyhow::Result<()> {
+/// Starts [`receive`] once for each offer, in a unit that may write to the backups. `last_uid` skips repeats.
+pub fn receive_if_offered(api: &Api, last_uid: &mut Value) -> anyhow::Result<()> {
     let path = format!("{SECRETS}/{SECRET}");
     let Some(mut secret) = api.find(&path)? else { return Ok(()) };
     let created: Timestamp = secret["metadata"]["creationTimestamp"].as_str().unwrap_or_default().parse()?;
     if Timestamp::now().duration_since(created) > MAX_AGE {
         return api.delete(&path).map(drop);
     }
-    if secret["metadata"]["uid"] != *seen {
+    if secret["metadata"]["uid"] != *last_uid {
         let properties = [
             "StateDirectory=kubeadm/backups",
             "StateDirectoryMode=0700",
@@ -123,7 +125,7 @@ pub fn follow(api: &Api, seen: &mut Value) -> anyhow::Result<()> {
         args.extend([format!("--unit={UNIT}"), "--collect".to_owned(), format!("{CURRENT}/kubeadm")]);
         args.extend(["scheduled-backups", "receive"].map(str::to_owned));
         system::run("systemd-run", &args)?;
-        *seen = secret["metadata"]["uid"].take();
+        *last_uid = secret["metadata"]["uid"].take();
     }
     Ok(())
 }
@@ -131,7 +133,7 @@ pub fn follow(api: &Api, seen: &mut Value) -> anyhow::Result<()> {
 /// Fetches the backups that are on offer.
 pub fn receive(host: &Host) -> anyhow::Result<()> {
     let Some(secret) = host.api()?.find(&format!("{SECRETS}/{SECRET}"))? else { return Ok(()) };
-    let text = sealed::open(&secret, &encryption_key()?)?.remove(TICKET).unwrap_or_default();
+    let text = shared_keys::decrypt(&secret, &encryption_key()?)?.remove(TICKET).unwrap_or_default();
     let ticket: Ticket = serde_json::from_str(&text)?;
     let disk = nix::sys::statvfs::statvfs(BACKUPS).context(BACKUPS)?;
     // The store may be on the same disk.
@@ -158,7 +160,7 @@ mod tests {
             files::write(&dir.path().join(name), &format!("header\0{text}\0"), files::PRIVATE)?;
         }
         std::os::unix::fs::symlink("own.tar", dir.path().join("latest"))?;
-        let mut found = holding(&[String::new(), key], &[dir.path(), &dir.path().join("missing")]);
+        let mut found = containing_keys(&[String::new(), key], &[dir.path(), &dir.path().join("missing")]);
         found.sort();
         assert_eq!(found, ["own.tar", "set"].map(|name| dir.path().join(name)));
         Ok(())
@@ -166,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_fleet_key_is_handed_over_even_without_a_backup() -> anyhow::Result<()> {
-        let (leaving, heir) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let (leaving, remaining) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let key = leaving.path().join("fleet.key");
         assert!(to_move(&[], &[], &key).is_empty());
         files::write(&key, "signs orders", files::PRIVATE)?;
@@ -174,10 +176,10 @@ mod tests {
         let offer = Offer::new("cp-2", TcpListener::bind("127.0.0.1:0")?, &paths)?;
         let ticket = offer.ticket.clone();
         std::thread::scope(|scope| {
-            scope.spawn(|| offer.serve(PATIENCE));
-            handover::receive(&ticket, heir.path(), "cp-1")
+            scope.spawn(|| offer.serve(ACCEPT_TIMEOUT));
+            handover::receive(&ticket, remaining.path(), "cp-1")
         })?;
-        assert_eq!(files::text(heir.path().join("fleet.key"))?, "signs orders");
+        assert_eq!(files::text(remaining.path().join("fleet.key"))?, "signs orders");
         Ok(())
     }
 }

@@ -48,11 +48,11 @@ pub fn run(host: &Host) -> anyhow::Result<()> {
 }
 
 fn take(host: &Host, series: &Series, now: Timestamp) -> anyhow::Result<()> {
-    system::until(STORE_TIMEOUT, || Members::of(host)?.check())?;
+    system::retry(STORE_TIMEOUT, || Members::of(host)?.check())?;
     let (draft, name) = (path(WORK).join("backup.tar"), series.name(now));
     super::save_via(host, &draft, &path(WORK).join("snapshot.db"))?;
     let verified = super::verify(&draft);
-    // One damaged Secret must not cost the only recent copy of everything else.
+    // A backup that fails verification is kept too: with one damaged Secret, it still has all other data.
     let file = if verified.is_ok() { path(&name) } else { path(&format!("unverified-{}.tar", series.prefix())) };
     fs::rename(&draft, &file).with_context(|| format!("cannot create {}", file.display()))?;
     File::open(BACKUPS)?.sync_all()?;

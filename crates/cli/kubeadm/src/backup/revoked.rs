@@ -15,7 +15,7 @@ use crate::config::Host;
 use crate::lease_store;
 use crate::members::Members;
 use crate::paths::{BACKUPS, SNAPSHOTS};
-use crate::sealed::Files;
+use crate::shared_keys::Files;
 
 pub const PHASE: &str = "control-plane/revocations";
 
@@ -41,14 +41,14 @@ pub struct Change {
 
 /// The credential state that one backup records.
 #[derive(Default)]
-struct Saved {
-    /// In the snapshot's encoding, which sorts.
+struct BackupState {
+    /// The store's last revision, in the snapshot's encoding, whose byte order is the order of revisions.
     revision: Vec<u8>,
     files: Files,
     objects: BTreeMap<String, Vec<u8>>,
 }
 
-impl Saved {
+impl BackupState {
     fn read(archive: &Path, files: Files, prefix: &str) -> anyhow::Result<Self> {
         let revisions = verify::revisions(archive, SNAPSHOT)?;
         let revision = revisions.last().map(|(revision, _)| revision.to_vec()).unwrap_or_default();
@@ -84,7 +84,9 @@ pub fn since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec
         let archives = super::list(directory).into_iter().map(|name| Path::new(directory).join(name));
         for archive in archives.filter(|it| it != backup && super::is_archive(it) && taken(it) >= Some(time)) {
             let read = super::open(&archive).and_then(|(_, files)| {
-                (files.get(IDENTITY) == keys.get(IDENTITY)).then(|| Saved::read(&archive, files, &prefix)).transpose()
+                (files.get(IDENTITY) == keys.get(IDENTITY))
+                    .then(|| BackupState::read(&archive, files, &prefix))
+                    .transpose()
             });
             later.extend(read.unwrap_or_else(|error| {
                 eprintln!("warning: cannot look for later revocations: {error:#}");
@@ -95,7 +97,7 @@ pub fn since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec
     if later.is_empty() {
         return Ok(Vec::new());
     }
-    let restored = Saved::read(backup, keys.clone(), &prefix)?;
+    let restored = BackupState::read(backup, keys.clone(), &prefix)?;
     later.retain(|saved| saved.revision > restored.revision);
     later.sort_by_cached_key(|saved| Reverse(saved.revision.clone()));
     if restored.object(CONFIG).is_null() {
@@ -111,9 +113,10 @@ pub fn since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec
     Ok(changes)
 }
 
-/// Raises the cutoffs, and deletes the removed workers, whose Nodes would keep their daemon and WireGuard keys valid.
+/// Raises the times before which certificates are revoked, and deletes the removed workers, whose Nodes would keep
+/// their daemon and WireGuard keys valid.
 /// Here and below, `later` has the newest backup first.
-fn removed_nodes(restored: &Saved, later: &[Saved], own: &str, now: Timestamp) -> Vec<Change> {
+fn removed_nodes(restored: &BackupState, later: &[BackupState], own: &str, now: Timestamp) -> Vec<Change> {
     let (config, mut merged, mut changes) = (restored.object(CONFIG), restored.object(CUTOFFS), Vec::new());
     if config.is_null() {
         return changes;
@@ -144,14 +147,14 @@ fn removed_nodes(restored: &Saved, later: &[Saved], own: &str, now: Timestamp) -
     changes
 }
 
-fn deleted_tokens(restored: &Saved, later: &[Saved]) -> Vec<Change> {
+fn deleted_tokens(restored: &BackupState, later: &[BackupState]) -> Vec<Change> {
     let is_deleted = |key: &&String| later.iter().any(|saved| !saved.objects.contains_key(*key));
     let tokens = restored.objects.keys().filter(|key| key.starts_with(TOKENS));
     tokens.filter(is_deleted).map(|key| restored.change(key, None)).collect()
 }
 
 /// Returns the keys after the last finished rotation. A backup of another epoch may have older keys, from a restore.
-fn rotated_keys(restored: &Saved, later: &[Saved]) -> Option<(Files, Vec<Change>)> {
+fn rotated_keys(restored: &BackupState, later: &[BackupState]) -> Option<(Files, Vec<Change>)> {
     let mut config = restored.object(CONFIG);
     let epoch = config["data"]["epoch"].as_str()?;
     let last = later.iter().find(|saved| saved.object(CONFIG)["data"]["epoch"] == epoch && !saved.is_rotating())?;
@@ -184,14 +187,14 @@ mod tests {
 
     use super::*;
 
-    fn saved(epoch: &str, key: &str, cutoffs: &Value, others: &[&str]) -> Saved {
+    fn saved(epoch: &str, key: &str, cutoffs: &Value, others: &[&str]) -> BackupState {
         let config = json!({"data": {"epoch": epoch, "server.cp": "192.0.2.1:6443", "ca.crt": key}});
         let cutoffs = (!cutoffs.is_null()).then(|| (CUTOFFS, json!({"kind": "ConfigMap", "data": cutoffs})));
         let objects = others.iter().map(|key| (*key, json!({}))).chain([(CONFIG, config)]).chain(cutoffs);
-        Saved {
+        BackupState {
             files: ROTATED.map(|name| (name.to_owned(), key.to_owned())).into(),
             objects: objects.map(|(key, object)| (key.to_owned(), object.to_string().into_bytes())).collect(),
-            ..Saved::default()
+            ..BackupState::default()
         }
     }
 

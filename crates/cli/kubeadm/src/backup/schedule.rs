@@ -13,38 +13,38 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
-use crate::daemons::KEEPER;
+use crate::daemons::CERTS_UNIT;
 use crate::paths::BACKUPS;
-use crate::shared::{self, Shared};
 
 pub const SERVICE: &str = "kube-backup.service";
 const TIMER: &str = "kube-backup.timer";
 const ENABLED: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
 /// Tells control-plane nodes that join or are restored whether to enable the timer. Without it they do.
-const DEFAULT: &str = "kubeadm-backups";
+const DEFAULT_CONFIG_MAP: &str = "kubeadm-backups";
 /// How long a command waits for kube-certs to cache the cluster's epoch, and then for the first backup.
 const EPOCH_TIMEOUT: Duration = Duration::from_secs(30);
 const FIRST_TIMEOUT: &str = "2m";
 
 pub fn set_cluster_default(api: &Api, is_enabled: bool) -> anyhow::Result<()> {
-    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": DEFAULT, "namespace": "kube-system"},
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": DEFAULT_CONFIG_MAP, "namespace": "kube-system"},
         "data": {"enabled": is_enabled.to_string()}});
     api.apply(&map).map(drop)
 }
 
 fn cluster_default(api: &Api) -> anyhow::Result<Option<bool>> {
-    let map = api.find(&format!("/api/v1/namespaces/kube-system/configmaps/{DEFAULT}"))?;
+    let map = api.find(&format!("/api/v1/namespaces/kube-system/configmaps/{DEFAULT_CONFIG_MAP}"))?;
     Ok(map.map(|map| map["data"]["enabled"] != "false"))
 }
 
-pub fn follow_cluster_default(api: &Api) -> anyhow::Result<()> {
+pub fn apply_cluster_default(api: &Api) -> anyhow::Result<()> {
     if cluster_default(api)?.unwrap_or(true) { enable() } else { Ok(()) }
 }
 
 /// Whether this control-plane node lacks the timer only because its cluster is older than scheduled backups. If the
 /// cluster has a default, or the timer has run here, the administrator turned it off or skipped its phase.
-pub fn was_never_offered(host: &Host) -> bool {
+pub fn predates_timer(host: &Host) -> bool {
     host.is_control_plane
         && enabled_since().is_none()
         && !series(host).is_ok_and(|series| Status::path(&series).exists())
@@ -57,11 +57,14 @@ pub fn enable() -> anyhow::Result<()> {
 
 /// Runs the service now, unless the timer is disabled or this epoch already has a backup.
 pub fn take_first(host: &Host) -> anyhow::Result<()> {
-    if enabled_since().is_none() || systemctl("is-active", &[KEEPER]).is_err() {
+    if enabled_since().is_none() || systemctl("is-active", &[CERTS_UNIT]).is_err() {
         return Ok(());
     }
-    system::until(EPOCH_TIMEOUT, || {
-        ensure!(Shared::known()?.epoch == shared::epoch(&host.api()?)?, "kube-certs has not synced with the cluster");
+    system::retry(EPOCH_TIMEOUT, || {
+        ensure!(
+            ClusterState::cached()?.epoch == cluster_state::epoch(&host.api()?)?,
+            "kube-certs has not synced with the cluster"
+        );
         Ok(())
     })?;
     if Status::read(&series(host)?).last_success.is_none() {
@@ -85,7 +88,7 @@ fn enabled_since() -> Option<Timestamp> {
 }
 
 pub fn series(host: &Host) -> anyhow::Result<Series> {
-    let epoch = Shared::known()?.epoch;
+    let epoch = ClusterState::cached()?.epoch;
     ensure!(!epoch.is_empty(), "this node has not synced with its cluster: check `journalctl -u kube-certs`");
     Ok(Series::scheduled(host.name(), &epoch))
 }
@@ -115,7 +118,7 @@ impl Status {
         files::remove(Self::path(series))
     }
 
-    fn judge(&self, enabled: Timestamp, max_age: Duration, now: Timestamp) -> anyhow::Result<String> {
+    fn evaluate(&self, enabled: Timestamp, max_age: Duration, now: Timestamp) -> anyhow::Result<String> {
         if let Some(error) = &self.error {
             bail!("the last scheduled backup failed: {error}");
         }
@@ -151,7 +154,7 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
         backup_storage::encryption::recipients(&s3.recipients)?;
     }
     let status = Status::read(&series);
-    let summary = status.judge(enabled, settings.max_age(), Timestamp::now())?;
+    let summary = status.evaluate(enabled, settings.max_age(), Timestamp::now())?;
     // A run that was killed, or found the disk full, could not record its error.
     ensure!(systemctl("is-failed", &[SERVICE]).is_err(), "{SERVICE} failed");
     systemctl("is-active", &[TIMER]).with_context(|| format!("{TIMER} is not running"))?;
@@ -176,7 +179,7 @@ mod tests {
             (Some(50), Some("full".to_owned()), 51, false),
         ] {
             let status = Status { last_success: success.map(at), error };
-            assert_eq!(status.judge(at(0), Duration::from_secs(10), at(now)).is_ok(), is_well, "at {now}");
+            assert_eq!(status.evaluate(at(0), Duration::from_secs(10), at(now)).is_ok(), is_well, "at {now}");
         }
     }
 }

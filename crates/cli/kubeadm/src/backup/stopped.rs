@@ -7,15 +7,15 @@ use anyhow::{Context as _, ensure};
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
 use crate::members;
 use crate::paths::{self, CURRENT, SNAPSHOTS, STORE};
-use crate::removal::Heir;
-use crate::shared::Shared;
+use crate::removal::RemainingServer;
 use crate::store_recovery::rebuild::Rebuild;
 
 /// Returns the directories of the store that have data: the member's, and that of an interrupted `recover quorum`.
-pub fn data() -> Vec<PathBuf> {
+pub fn data_dirs() -> Vec<PathBuf> {
     ["member", "recovery"]
         .into_iter()
         .map(|name| Path::new(STORE).join(name))
@@ -23,10 +23,13 @@ pub fn data() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Whether the cluster goes on without this member. One that was restored or recovered may lack its newest writes.
+/// Whether the remaining members have this member's data. A restored or recovered cluster may lack its newest writes.
 fn is_redundant(host: &Host) -> bool {
-    let is_same_cluster =
-        || anyhow::Ok(Shared::fetch(&Heir::of(host, host.name())?.api)?.epoch == Shared::known()?.epoch);
+    let is_same_cluster = || {
+        anyhow::Ok(
+            ClusterState::fetch(&RemainingServer::of(host, host.name())?.api)?.epoch == ClusterState::cached()?.epoch,
+        )
+    };
     host.has_store() && !crate::fence::is_set() && is_same_cluster().unwrap_or(false) && members::has_left(host)
 }
 
@@ -56,7 +59,7 @@ fn export(host: &Host, archive: &Path, directory: &Path) -> anyhow::Result<()> {
     let draft = directory.join("unverified.tar");
     Rebuild::open(STORE.as_ref(), &program.to_string_lossy())?.export(|snapshot| {
         let packed = super::check_keys(host).and_then(|()| super::pack_with_leases(host, &draft, snapshot));
-        packed.or_else(|error| keep(snapshot, directory).and(Err(error)))
+        packed.or_else(|error| move_into(snapshot, directory).and(Err(error)))
     })?;
     super::verify(&draft)?;
     fs::rename(&draft, archive)?;
@@ -67,15 +70,15 @@ fn set_aside(host: &Host, directory: &Path) -> anyhow::Result<()> {
     let keys = host.secrets().into_iter().map(|name| (paths::etc(&name), name));
     for (from, name) in keys.chain([(Path::new(CURRENT).join(super::HOST), super::HOST.to_owned())]) {
         // A missing or unreadable key may be the reason for the reset.
-        if let Ok(Some(text)) = files::salvage(&from) {
+        if let Ok(Some(text)) = files::read_lossy(&from) {
             files::write(&directory.join(name.trim_start_matches('/')), &text, PRIVATE)?;
         }
     }
-    data().iter().try_for_each(|path| keep(path, directory))
+    data_dirs().iter().try_for_each(|path| move_into(path, directory))
 }
 
 /// Moves `path` into `directory`, which needs no space. On another file system, makes a copy.
-fn keep(path: &Path, directory: &Path) -> anyhow::Result<()> {
+fn move_into(path: &Path, directory: &Path) -> anyhow::Result<()> {
     if fs::rename(path, directory.join(path.file_name().unwrap_or_default())).is_err() {
         system::run("cp", &[Path::new("-a"), path, directory])?;
         system::run("sync", &[Path::new("-f"), directory])?;

@@ -4,7 +4,7 @@ use host_setup::system::systemctl;
 
 use crate::address_change::{self, Record, Request};
 use crate::config::Host;
-use crate::daemons::KEEPER;
+use crate::daemons::CERTS_UNIT;
 use crate::paths;
 
 /// Returns whether the host has its addresses. If it can follow new ones, restarts this unit, whose `ExecStartPre`
@@ -13,7 +13,7 @@ fn check(host: &Host) -> anyhow::Result<bool> {
     let (moves, _) = address_change::plan(host, Request::Automatic(Record::load(paths::ADDRESSES)?.as_ref()))?;
     if !moves.is_empty() {
         tracing::info!(%moves, "restarting to change the node address");
-        systemctl("restart --no-block", &[KEEPER])?;
+        systemctl("restart --no-block", &[CERTS_UNIT])?;
     }
     Ok(moves.is_empty())
 }

@@ -23,7 +23,7 @@ const NODE: &str = "system:node:";
 /// Limits the SANs of a request, because each is compared with the names of all nodes.
 const MAX_NAMES: usize = 32;
 
-struct ClusterState<'a> {
+struct Approver<'a> {
     host: &'a Host,
     servers: &'a Servers,
     /// The SANs of the API server's certificate, which may include some that are not in the configuration.
@@ -49,9 +49,9 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
     let (services, service_cidrs) =
         if has_serving { (api.list("/api/v1/services")?, service_cidrs(api)?) } else { Default::default() };
     let (nodes, bundle) = (api.list("/api/v1/nodes")?, files::text(paths::CA)?);
-    let known = ClusterState { host, servers, served, nodes, leases, services, service_cidrs, bundle };
+    let approver = Approver { host, servers, served, nodes, leases, services, service_cidrs, bundle };
     for mut request in pending {
-        let Some(why) = known.approves(&request) else { continue };
+        let Some(why) = approver.approves(&request) else { continue };
         request["status"]["conditions"] =
             json!([{"type": "Approved", "status": "True", "reason": "AutoApproved", "message": why}]);
         let name = request["metadata"]["name"].as_str().unwrap_or_default();
@@ -79,7 +79,7 @@ fn service_names(service: &Value) -> impl Iterator<Item = String> {
     all.filter_map(Value::as_str).map(certs::canonical).chain([short])
 }
 
-impl ClusterState<'_> {
+impl Approver<'_> {
     fn approves(&self, request: &Value) -> Option<&'static str> {
         let spec = &request["spec"];
         let pem = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(spec["request"].as_str()?).ok()?).ok()?;
@@ -92,17 +92,17 @@ impl ClusterState<'_> {
         match spec["signerName"].as_str()? {
             CLIENT => {
                 let is_daemon = matches!(&*subject.common_name, "system:kube-proxy" | "system:kube-podnet");
-                let fits = is_daemon && subject.organizations.is_empty() && subject.hosts + subject.others == 0;
+                let is_allowed = is_daemon && subject.organizations.is_empty() && subject.hosts + subject.others == 0;
                 user(NODE, NODES)
-                    .filter(|_| fits)
+                    .filter(|_| is_allowed)
                     .map(|_| "Auto approving a node's client certificate for kube-proxy or kube-podnet.")
             }
             KUBELET_SERVING => {
                 let node = user(NODE, NODES).filter(|node| is_for(node) && hosts.len() <= MAX_NAMES)?;
-                let held = self.held_names(request, &subject.common_name).unwrap_or_default();
+                let current = self.current_names(request, &subject.common_name).unwrap_or_default();
                 hosts
                     .iter()
-                    .all(|name| self.may_serve(node, name) && !self.is_claimed(node, name, held.contains(name)))
+                    .all(|name| self.may_serve(node, name) && !self.is_claimed(node, name, current.contains(name)))
                     .then_some("Auto approving kubelet serving certificate: no other node or API server uses its SANs.")
             }
             KUBELET_CLIENT => {
@@ -129,7 +129,7 @@ impl ClusterState<'_> {
     }
 
     /// Returns the SANs of the certificate that a request renews, if the cluster issued it to `user`.
-    fn held_names(&self, request: &Value, user: &str) -> Option<Vec<String>> {
+    fn current_names(&self, request: &Value, user: &str) -> Option<Vec<String>> {
         let facts = pki::inspect::facts(request["metadata"]["annotations"][CURRENT_CERTIFICATE].as_str()?).ok()?;
         let is_genuine = facts.common_name == user && pki::inspect::each(&self.bundle).any(|ca| facts.is_signed_by(ca));
         is_genuine.then(|| facts.names.iter().map(|name| certs::canonical(name)).collect())
@@ -162,7 +162,7 @@ impl ClusterState<'_> {
     /// Whether `name` belongs to no API server, pod or Service CIDR. Clients trust the same CA for those.
     fn may_serve(&self, node: &str, name: &str) -> bool {
         let networking = &self.host.cluster.networking;
-        let fits = match name.parse::<IpAddr>() {
+        let is_allowed = match name.parse::<IpAddr>() {
             Ok(ip) => {
                 ip.to_canonical() == ip
                     && !ip.is_loopback()
@@ -177,7 +177,8 @@ impl ClusterState<'_> {
                     && name.split('.').all(|label| label != "svc")
             }
         };
-        fits && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
+        is_allowed
+            && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
             && pki::layout::certificates(&self.host.layout())
                 .iter()
                 .flat_map(|own| &own.leaf.names)
@@ -224,7 +225,7 @@ mod tests {
             "spec": {"externalIPs": ["192.0.2.30"]},
             "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.31"}, {"hostname": "lb.example"}]}},
         });
-        let known = ClusterState {
+        let approver = Approver {
             host: &host,
             servers: &servers,
             served: vec!["API.example".into(), "fd00:0::9".into(), "*.Wild.example".into()],
@@ -243,7 +244,7 @@ mod tests {
         let spec =
             json!({"username": user, "groups": [group], "signerName": signer, "request": request, "extra": extra});
         let request = json!({"metadata": {"annotations": {CURRENT_CERTIFICATE: current}}, "spec": spec});
-        assert_eq!(known.approves(&request).is_some(), expected, "{user} {leaf:?}");
+        assert_eq!(approver.approves(&request).is_some(), expected, "{user} {leaf:?}");
     }
 
     fn node(name: &str) -> Leaf {
@@ -288,7 +289,7 @@ mod tests {
         let create = || anyhow::Ok(pki::Authority::load(&pki::Authority::create_for("kubernetes", lifetime, now)?)?);
         let (ca, other_ca) = (create()?, create()?);
         let leaf = |name: &str, ip: &str| Leaf { names: vec![ip.into()], usage: pki::Usage::Server, ..node(name) };
-        for (issuer, holder, held, wanted, expected) in [
+        for (issuer, holder, current, wanted, expected) in [
             (&ca, "w", "192.0.2.30", "192.0.2.30", true),
             (&ca, "w", "192.0.2.5", "192.0.2.30", false),
             (&ca, "x", "192.0.2.30", "192.0.2.30", false),
@@ -297,7 +298,7 @@ mod tests {
             (&ca, "w", "fd00::21", "fd00::21", true),
             (&ca, "w", "192.0.2.6", "192.0.2.6", false),
         ] {
-            let current = issuer.issue_for(&leaf(holder, held), lifetime, now)?.cert_pem;
+            let current = issuer.issue_for(&leaf(holder, current), lifetime, now)?.cert_pem;
             check_renewal("system:node:w", KUBELET_SERVING, &leaf("w", wanted), (&current, ca.cert_pem()), expected);
         }
         Ok(())

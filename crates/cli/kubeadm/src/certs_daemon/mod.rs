@@ -31,10 +31,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use serde_json::json;
 
+use crate::cluster_state::{self, ClusterState};
 use crate::config::{self, Host};
-use crate::daemons::{self, KEEPER, KEEPER_PORT};
-use crate::shared::{self, Shared};
-use crate::{addons, backup, deferred, paths, rotation, sa_rotation, sealed};
+use crate::daemons::{self, CERTS_PORT, CERTS_UNIT};
+use crate::{addons, backup, ca_rotation, deferred, paths, sa_rotation, shared_keys};
 
 const RESYNC_PERIOD: Duration = Duration::from_secs(300);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -51,7 +51,7 @@ struct CertsDaemon {
     expiry_warning: String,
     serving: serving::ServingAddresses,
     /// The readiness of this host's kube-dns, or `None` before the first result.
-    dns: Arc<addons::Probed>,
+    dns: Arc<addons::ProbeResult>,
     /// The UID of the last offer of backups.
     handover: serde_json::Value,
 }
@@ -71,13 +71,13 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     });
     // Renews expired certificates before the units that depend on this one start.
     if certs_daemon.host.is_control_plane {
-        renew::ensure(&certs_daemon.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
+        renew::ensure(&certs_daemon.host, &ClusterState::cached_or_empty().servers, Renew::Due, None, &mut Vec::new())
             .unwrap_or_else(|error| {
                 tracing::warn!(error = format!("{error:#}"), "failed to renew certificates at startup, will retry")
             });
     }
     crate::fence::watch(&certs_daemon.host);
-    let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], KEEPER_PORT).into()))?;
+    let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], CERTS_PORT).into()))?;
     RUNTIME.spawn(daemon::health::serve(listener, None, health, daemon::CancellationToken::new()));
     RUNTIME.block_on(async { daemon::notify::ready() });
     let (wake, woken) = mpsc::sync_channel(1);
@@ -87,11 +87,11 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     });
     crate::registries::cluster::follow(certs_daemon.host.clone());
     watch_files(wake)?;
-    keep(certs_daemon, &woken)
+    reconcile_forever(certs_daemon, &woken)
 }
 
-fn keep(mut certs_daemon: CertsDaemon, woken: &mpsc::Receiver<()>) -> ! {
-    let most = RETRY_MAX.min(certs_daemon.host.validity().unsigned_abs() / 20);
+fn reconcile_forever(mut certs_daemon: CertsDaemon, woken: &mpsc::Receiver<()>) -> ! {
+    let max_delay = RETRY_MAX.min(certs_daemon.host.validity().unsigned_abs() / 20);
     let (mut retry, mut pause) = (RETRY_FIRST, Duration::ZERO);
     let deferred = deferred::spawn(certs_daemon.host.clone());
     loop {
@@ -100,8 +100,8 @@ fn keep(mut certs_daemon: CertsDaemon, woken: &mpsc::Receiver<()>) -> ! {
         let mut written = Vec::new();
         let reconciled = certs_daemon.reconcile(&mut written);
         let due = certs_daemon.report(&written, reconciled.as_ref().err());
-        retry = if reconciled.is_ok() { RETRY_FIRST } else { most.min(retry * 2) };
-        pause = next_pause(pause, &written, due).min(most);
+        retry = if reconciled.is_ok() { RETRY_FIRST } else { max_delay.min(retry * 2) };
+        pause = next_pause(pause, &written, due).min(max_delay);
         // Always pause after a failure: its own file or API writes may wake this loop at once.
         std::thread::sleep(if reconciled.is_ok() { pause } else { pause.max(RETRY_FIRST) });
         let _ = woken.recv_timeout(if reconciled.is_ok() { due.clamp(RETRY_FIRST, RESYNC_PERIOD) } else { retry });
@@ -166,68 +166,72 @@ impl CertsDaemon {
     /// Runs each part even if another fails. An expired certificate prevents reading the cluster's state, and outdated
     /// cluster state prevents renewal.
     fn reconcile(&mut self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-        let (host, known) = (&self.host, Shared::known_or_none());
+        let (host, known) = (&self.host, ClusterState::cached_or_empty());
         let refreshed = self.refresh_cluster_state(&known);
-        let shared = refreshed.as_ref().unwrap_or(&known);
+        let state = refreshed.as_ref().unwrap_or(&known);
         // First, so that a renewal keeps the Node's address. If that is refused, the configured one is still renewed.
-        let followed = if refreshed.is_ok() { self.serving.follow(host, &shared.servers, written) } else { Ok(()) };
-        let renewed = renew::ensure(host, &shared.servers, Renew::Due, None, written);
-        self.restart(&known, shared)?;
-        shared.save_cache()?;
+        let serving = if refreshed.is_ok() { self.serving.sync(host, &state.servers, written) } else { Ok(()) };
+        let renewed = renew::ensure(host, &state.servers, Renew::Due, None, written);
+        self.restart(&known, state)?;
+        state.save_cache()?;
         let api = host.api()?;
-        let received = if host.is_control_plane { backup::handover::follow(&api, &mut self.handover) } else { Ok(()) };
-        let serve = || addons::follow_servers(&api, host, &self.dns).and(approve::run(&api, host, &shared.servers));
+        let received =
+            if host.is_control_plane { backup::handover::receive_if_offered(&api, &mut self.handover) } else { Ok(()) };
+        let serve = || addons::sync_endpoints(&api, host, &self.dns).and(approve::run(&api, host, &state.servers));
         let served = if host.is_control_plane && refreshed.is_ok() { serve() } else { Ok(()) };
-        let rotated = if host.is_control_plane && refreshed.is_ok() { sa_rotation::follow(&api, host) } else { Ok(()) };
-        let shared = renewed.and(refreshed)?;
-        self.acknowledge(&api, &shared)
-            .and(renew::replace_revoked(&api, host, &shared.servers, written))
+        let rotated =
+            if host.is_control_plane && refreshed.is_ok() { sa_rotation::apply_stage(&api, host) } else { Ok(()) };
+        let state = renewed.and(refreshed)?;
+        self.acknowledge(&api, &state)
+            .and(renew::replace_revoked(&api, host, &state.servers, written))
             .and(served)
             .and(rotated)
-            .and(followed)
+            .and(serving)
             .and(received)
     }
 
-    fn refresh_cluster_state(&self, known: &Shared) -> anyhow::Result<Shared> {
+    fn refresh_cluster_state(&self, known: &ClusterState) -> anyhow::Result<ClusterState> {
         let api = self.host.api()?;
-        let shared = Shared::fetch(&api).or_else(|error| self.find_restored(known).ok_or(error))?.after(known);
+        let state = ClusterState::fetch(&api)
+            .or_else(|error| self.find_restored(known).ok_or(error))?
+            .with_former_servers(known);
         // A control-plane node follows the epoch of its own store, even if another one has been restored.
-        if self.host.is_control_plane && !known.epoch.is_empty() && shared.epoch != known.epoch {
-            let own = Shared::fetch(&self.host.api_at(self.host.address())?)?;
+        if self.host.is_control_plane && !known.epoch.is_empty() && state.epoch != known.epoch {
+            let own = ClusterState::fetch(&self.host.api_at(self.host.address())?)?;
             anyhow::ensure!(
-                own.epoch == shared.epoch,
+                own.epoch == state.epoch,
                 "a control-plane node belongs to a different cluster, possibly after a restore: run `kubeadm doctor`"
             );
         }
         if !self.host.is_control_plane {
-            files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC)?;
-        } else if let Some(authority) = rotation::published(&api)? {
-            sealed::write(&self.host, &authority)?;
+            files::ensure(paths::CA.as_ref(), &state.bundle, files::PUBLIC)?;
+        } else if let Some(authority) = ca_rotation::published(&api)? {
+            shared_keys::write(&self.host, &authority)?;
         }
-        Ok(Shared { bundle: files::text(paths::CA)?, ..shared })
+        Ok(ClusterState { bundle: files::text(paths::CA)?, ..state })
     }
 
     /// Looks for a restored cluster at the virtual IP, and at servers that left the list when they were reset.
-    fn find_restored(&self, known: &Shared) -> Option<Shared> {
-        let goes_by_list = !self.host.is_control_plane && self.host.cluster.control_plane_endpoint.is_empty();
-        let ask = |at: &std::net::SocketAddr| Shared::fetch(&self.host.api_at(*at).ok()?).ok();
+    fn find_restored(&self, known: &ClusterState) -> Option<ClusterState> {
+        let uses_server_list = !self.host.is_control_plane && self.host.cluster.control_plane_endpoint.is_empty();
+        let ask = |at: &std::net::SocketAddr| ClusterState::fetch(&self.host.api_at(*at).ok()?).ok();
         let virtual_ip =
             self.host.virtual_ip().zip(known.servers.values().next()).map(|(ip, at)| (ip, at.port()).into());
         virtual_ip
             .iter()
             .chain(&known.former)
-            .filter(|_| goes_by_list)
+            .filter(|_| uses_server_list)
             .filter_map(ask)
             .find(|state| state.is_restored_since(known))
     }
 
     /// Restarts the daemons that do not notice a restore or a CA change by themselves.
-    fn restart(&self, before: &Shared, now: &Shared) -> anyhow::Result<()> {
+    fn restart(&self, before: &ClusterState, now: &ClusterState) -> anyhow::Result<()> {
         let units: Vec<&str> = match self.host.is_control_plane {
             _ if before.epoch.is_empty() => return Ok(()),
             // Their caches hold state that the restore has rolled back.
             false if before.epoch != now.epoch => {
-                daemons::of(&self.host).map(|daemon| daemon.name).filter(|name| *name != KEEPER).collect()
+                daemons::of(&self.host).map(|daemon| daemon.name).filter(|name| *name != CERTS_UNIT).collect()
             }
             true if before.bundle != now.bundle => vec!["kube-controller-manager"],
             _ => return Ok(()),
@@ -237,10 +241,11 @@ impl CertsDaemon {
         system::systemctl("try-restart", &units).map(drop)
     }
 
-    fn acknowledge(&self, api: &Api, shared: &Shared) -> anyhow::Result<()> {
-        let (path, pins) = (format!("/api/v1/nodes/{}", self.host.name()), shared::pins(&shared.bundle).join(","));
-        if api.get(&path)?["metadata"]["annotations"][rotation::FOLLOWED] != *pins {
-            api.merge(&path, &json!({"metadata": {"annotations": {rotation::FOLLOWED: pins}}}))?;
+    fn acknowledge(&self, api: &Api, state: &ClusterState) -> anyhow::Result<()> {
+        let (path, pins) =
+            (format!("/api/v1/nodes/{}", self.host.name()), cluster_state::pins(&state.bundle).join(","));
+        if api.get(&path)?["metadata"]["annotations"][ca_rotation::APPLIED] != *pins {
+            api.merge(&path, &json!({"metadata": {"annotations": {ca_rotation::APPLIED: pins}}}))?;
         }
         Ok(())
     }
@@ -269,7 +274,7 @@ impl CertsDaemon {
         if let Some(error) = failure {
             tracing::warn!(error = format!("{error:#}"), "failed to sync certificates and cluster state, will retry");
         }
-        let late = all.iter().filter(|one| one.facts.renewal_due(now) && (failure.is_some() || one.is_authority()));
+        let late = all.iter().filter(|one| one.facts.renewal_due(now) && (failure.is_some() || one.is_ca()));
         let expiry_warning =
             Vec::from_iter(late.map(|one| format!("certificate {} expires at {}", one.name, one.facts.not_after)))
                 .join(", ");
@@ -279,8 +284,7 @@ impl CertsDaemon {
             self.expiry_warning = expiry_warning;
         }
         let next = all.iter().map(|one| one.facts.renewal()).filter(|at| *at > now).min();
-        let is_missed =
-            all.iter().any(|one| !one.is_authority() && one.facts.renewal_due(now) && self.manages(&one.name));
+        let is_missed = all.iter().any(|one| !one.is_ca() && one.facts.renewal_due(now) && self.manages(&one.name));
         if is_missed { Duration::ZERO } else { next.map_or(RESYNC_PERIOD, |at| at.duration_since(now).unsigned_abs()) }
     }
 
@@ -297,7 +301,7 @@ impl CertsDaemon {
         let event = json!({
             "metadata": {"generateName": format!("{name}-")},
             "involvedObject": {"kind": "Node", "name": name, "uid": name},
-            "type": kind, "reason": reason, "message": message, "source": {"component": KEEPER, "host": name},
+            "type": kind, "reason": reason, "message": message, "source": {"component": CERTS_UNIT, "host": name},
             "firstTimestamp": now, "lastTimestamp": now, "count": 1,
         });
         host.api().and_then(|api| api.post("/api/v1/namespaces/default/events", &event)).is_ok()

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host_setup::rest::Api;
-use host_setup::system::until;
+use host_setup::system::retry;
 
-use crate::addons::{self, Probed, Readiness};
+use crate::addons::{self, ProbeResult, Readiness};
 use crate::config::Host;
 use crate::daemons;
 use crate::health::Health;
@@ -18,16 +18,18 @@ const FAILURE_THRESHOLD: u32 = 3;
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Probes in the background. Stores each change in `known`, publishes it, and calls `changed`.
-pub fn probe(host: &Host, known: Arc<Probed>, changed: impl Fn() + Send + 'static) {
+pub fn probe(host: &Host, result: Arc<ProbeResult>, changed: impl Fn() + Send + 'static) {
     let (server, domain) = (host.at(53), host.cluster.networking.dns_domain.clone());
-    let (side_port, host) = (side_port(host), host.clone());
+    let (health_endpoint, host) = (health_endpoint(host), host.clone());
     std::thread::spawn(move || {
         let (mut failures, mut last) = (0_u32, None);
         loop {
-            let asked = crate::doctor::dns::resolve_api(server.ip(), server, &domain);
-            failures = if asked.is_ok() { 0 } else { failures.saturating_add(1) };
+            let resolved = crate::doctor::dns::resolve_api(server.ip(), server, &domain);
+            failures = if resolved.is_ok() { 0 } else { failures.saturating_add(1) };
             let now = match failures {
-                0 if side_port.as_ref().is_some_and(|it| it.refuses("/readyz")) => Some(Readiness::Leaving),
+                0 if health_endpoint.as_ref().is_some_and(|it| it.returns_server_error("/readyz")) => {
+                    Some(Readiness::Terminating)
+                }
                 0 => Some(Readiness::Ready),
                 FAILURE_THRESHOLD.. => Some(Readiness::Down),
                 _ => last,
@@ -35,14 +37,14 @@ pub fn probe(host: &Host, known: Arc<Probed>, changed: impl Fn() + Send + 'stati
             if std::mem::replace(&mut last, now) != now {
                 tracing::info!(
                     state = ?now,
-                    error = asked.err().map(|error| format!("{error:#}")),
+                    error = resolved.err().map(|error| format!("{error:#}")),
                     "kube-dns readiness changed"
                 );
-                *known.lock().expect("nothing panics with it") = now;
+                *result.lock().expect("the lock is not poisoned") = now;
                 // On a busy host, the main loop can take longer than kube-dns keeps answering after SIGTERM.
-                let (host, known) = (host.clone(), known.clone());
-                let publish = move || addons::publish_readiness(&host.api()?, &host, &known);
-                std::thread::spawn(|| until(PUBLISH_TIMEOUT, publish).unwrap_or_default());
+                let (host, result) = (host.clone(), result.clone());
+                let publish = move || addons::publish_readiness(&host.api()?, &host, &result);
+                std::thread::spawn(|| retry(PUBLISH_TIMEOUT, publish).unwrap_or_default());
                 changed();
             }
             std::thread::sleep(PERIOD);
@@ -50,7 +52,7 @@ pub fn probe(host: &Host, known: Arc<Probed>, changed: impl Fn() + Send + 'stati
     });
 }
 
-fn side_port(host: &Host) -> Option<Api> {
+fn health_endpoint(host: &Host) -> Option<Api> {
     let health = Health::of(daemons::of(host).find(|daemon| daemon.name == "kube-dns")?, host)?;
-    Api::anonymous(&health.url(health.usual)).ok()
+    Api::anonymous(&health.url(health.default_address)).ok()
 }

@@ -15,8 +15,8 @@ use pki::{Leaf, Pair, Usage};
 use serde_json::json;
 
 use super::approve::{CLIENT, CURRENT_CERTIFICATE, KUBELET_CLIENT, KUBELET_SERVING};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Servers};
-use crate::shared::Shared;
 use crate::{paths, revocation};
 
 const KUBELET_KUBECONFIG: &str = "kubelet.conf";
@@ -31,7 +31,7 @@ pub fn ensure(
     written: &mut Vec<PathBuf>,
 ) -> anyhow::Result<()> {
     let was_removed = token.is_some() && is_rejected(KUBELET_KUBECONFIG);
-    these(host, &host.wanted(servers), if was_removed { Renew::Always } else { renew }, token, written)?;
+    issue(host, &host.wanted(servers), if was_removed { Renew::Always } else { renew }, token, written)?;
     if was_removed {
         restart_kubelet();
     }
@@ -50,7 +50,7 @@ pub fn replace_revoked(api: &Api, host: &Host, servers: &Servers, written: &mut 
     };
     let mut wanted = certs::Wanted { certificates: Vec::new(), ..host.wanted(servers) };
     wanted.kubeconfigs.retain(|kubeconfig| is_replaceable(&kubeconfig.file) && is_rejected(&kubeconfig.file));
-    these(host, &wanted, Renew::Always, None, written)?;
+    issue(host, &wanted, Renew::Always, None, written)?;
     for file in wanted.kubeconfigs.iter().map(|kubeconfig| kubeconfig.file.as_str()) {
         ensure!(!is_rejected(file), "the API server rejects the renewed certificate in {file}: check the clocks");
         if file == KUBELET_KUBECONFIG {
@@ -61,7 +61,7 @@ pub fn replace_revoked(api: &Api, host: &Host, servers: &Servers, written: &mut 
 }
 
 fn is_rejected(kubeconfig: &str) -> bool {
-    Api::by(&paths::etc(kubeconfig)).is_ok_and(|api| api.is_unauthorized())
+    Api::from_file(&paths::etc(kubeconfig)).is_ok_and(|api| api.is_unauthorized())
 }
 
 /// A running kubelet does not recreate its deleted Node.
@@ -71,7 +71,7 @@ fn restart_kubelet() {
     }
 }
 
-pub fn these(
+pub fn issue(
     host: &Host,
     wanted: &certs::Wanted,
     renew: Renew,
@@ -89,7 +89,7 @@ pub fn these(
         let admins = certs::Wanted { server, kubeconfigs, certificates: Vec::new(), ..wanted.clone() };
         return daemons.ensure(&sign, renew, now, written).and(admins.ensure(&sign, renew, now, written));
     }
-    let issue = |_, leaf: &Leaf| {
+    let request = |_, leaf: &Leaf| {
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
             return request_certificate(&Api::of(token.clone())?, leaf, host.key_algorithm(), false);
         }
@@ -102,13 +102,13 @@ pub fn these(
         );
         request_certificate(&as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
     };
-    wanted.ensure(&issue, renew, now, written)
+    wanted.ensure(&request, renew, now, written)
 }
 
 /// Connects as the node with the latest CAs and servers, which its kubeconfig may still lack. If its certificate has
 /// expired, it cannot look for a restored cluster, so the former servers are tried too, last.
 fn as_node(wanted: &certs::Wanted, own: &Pair, has_expired: bool) -> anyhow::Result<Api> {
-    let former = if has_expired { Shared::known()?.former } else { Vec::new() };
+    let former = if has_expired { ClusterState::cached()?.former } else { Vec::new() };
     let (bundle, own) = (files::text(paths::CA)?, (own.cert_pem.as_bytes(), own.key_pem.as_bytes()));
     let config = Kubeconfig::of(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
     Api::of(Kubeconfig { others: [wanted.others.clone(), former].concat(), ..config })
@@ -148,9 +148,9 @@ fn request_certificate(
     {
         metadata["annotations"] = json!({CURRENT_CERTIFICATE: current});
     }
-    let asked = api.post(SIGNING_REQUESTS, &json!({"metadata": metadata, "spec": spec}))?;
-    let name = asked["metadata"]["name"].as_str().unwrap_or_default();
-    let status = system::until(CSR_TIMEOUT, || {
+    let created = api.post(SIGNING_REQUESTS, &json!({"metadata": metadata, "spec": spec}))?;
+    let name = created["metadata"]["name"].as_str().unwrap_or_default();
+    let status = system::retry(CSR_TIMEOUT, || {
         let mut now = api.get(&format!("{SIGNING_REQUESTS}/{name}"))?;
         let is_over =
             now["status"]["certificate"].is_string() || has_condition(&now, "Denied") || has_condition(&now, "Failed");
@@ -167,9 +167,9 @@ fn request_certificate(
     };
     let cert_pem = String::from_utf8(BASE64_STANDARD.decode(issued)?)?;
     let (facts, bundle) = (pki::inspect::facts(&cert_pem)?, files::text(paths::CA)?);
-    let place = pki::inspect::each(&bundle).position(|authority| facts.is_signed_by(authority));
+    let position = pki::inspect::each(&bundle).position(|authority| facts.is_signed_by(authority));
     ensure!(
-        place.is_some_and(|place| place == 0 || has_expired),
+        position.is_some_and(|position| position == 0 || has_expired),
         "the certificate issued for CertificateSigningRequest {name} is not signed by the first CA in this node's \
          ca.crt; a CA rotation may be in progress"
     );

@@ -30,7 +30,7 @@ struct Failure {
 
 impl ServingAddresses {
     /// Renews the certificate if the Node has an extra address, and the certificate lacks it or is due.
-    pub fn follow(&mut self, host: &Host, servers: &Servers, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+    pub fn sync(&mut self, host: &Host, servers: &Servers, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         let node = host.api()?.find(&format!("/api/v1/nodes/{}", host.name()))?.unwrap_or_default();
         let mut addresses = extra_addresses(host, &node);
         // The Node may still list the address that this host has given up, which another host can have by now.
@@ -47,7 +47,7 @@ impl ServingAddresses {
         for certificate in &mut wanted.certificates {
             certificate.leaf.names.extend(addresses.iter().map(IpAddr::to_string));
         }
-        let renewed = renew::these(host, &wanted, Renew::Due, None, written);
+        let renewed = renew::issue(host, &wanted, Renew::Due, None, written);
         let delay = self.failure.as_ref().map_or(RETRY_FIRST, |failure| RETRY_MAX.min(failure.delay * 2));
         self.failure = renewed.is_err().then(|| Failure { addresses, at: Instant::now(), delay });
         renewed.context(message)

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 
 use clap::Args;
-use host_setup::system::{systemctl, until};
+use host_setup::system::{retry, systemctl};
 
 use crate::address_change::{Record, Request};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Timeouts};
-use crate::daemons::{self, KEEPER};
+use crate::daemons::{self, CERTS_UNIT};
 use crate::plan::Plan;
-use crate::shared::Shared;
 use crate::step::Step;
 use crate::{address_change, firewall, paths, release, virtual_ip};
 
@@ -36,11 +36,11 @@ impl ChangeAddress {
         }
         let (moves, new) = address_change::plan(&host, Request::Command(&self.node_ip))?;
         // A control-plane node may have to complete an interrupted change.
-        let is_alone = new.is_control_plane && Shared::known()?.servers.keys().eq([new.name()]);
+        let is_alone = new.is_control_plane && ClusterState::cached()?.servers.keys().eq([new.name()]);
         let (restarts, would) = (is_alone || !moves.is_empty(), if self.dry_run { "would " } else { "" });
         let running = release::current()?;
         virtual_ip::check_subnet(&new).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
-        Plan::default().then("stop", restarts.then(|| Step::Pause(vec![KEEPER]))).run(&host, self.dry_run)?;
+        Plan::default().then("stop", restarts.then(|| Step::Stop(vec![CERTS_UNIT]))).run(&host, self.dry_run)?;
         let change = if moves.is_empty() { "keep the node address".into() } else { format!("change {moves}") };
         println!("[address] {would}{change}, {}", if self.node_ip.is_empty() { "not pinned" } else { "pinned" });
         if !self.dry_run {
@@ -51,7 +51,7 @@ impl ChangeAddress {
             Plan::switch(&new, &running, false).run(&new, self.dry_run)?;
         }
         if is_alone && !self.dry_run {
-            until(Timeouts::default().api_call.unsigned_abs(), || address_change::publish(&new))?;
+            retry(Timeouts::default().api_call.unsigned_abs(), || address_change::publish(&new))?;
             println!("\nThe API is at {}. Update any copies of admin.conf.", new.public_endpoint());
             println!("On each worker, run: kubeadm recover worker {}", new.address());
         }
@@ -65,8 +65,8 @@ fn follow(host: &Host) -> anyhow::Result<()> {
     let Some(record) = record.filter(|_| !moves.is_empty()) else { return Ok(()) };
     println!("changing the node address from {moves}");
     // This comes first, because nothing is repeated once the new address is written.
-    firewall::update(&firewall::needs(&new)).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
+    firewall::update(&firewall::traffic(&new)).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
     address_change::write(&new, &moves, record.pinned)?;
-    let units = Vec::from_iter(daemons::names(&new).into_iter().filter(|unit| *unit != KEEPER));
+    let units = Vec::from_iter(daemons::names(&new).into_iter().filter(|unit| *unit != CERTS_UNIT));
     systemctl("try-restart --no-block", &units).map(drop)
 }

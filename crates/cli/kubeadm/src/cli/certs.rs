@@ -10,11 +10,11 @@ use pki::layout::Ca;
 use serde_json::{Value, json};
 
 use super::output::{self, Output};
+use crate::ca_rotation::{self, Stage};
 use crate::certs_daemon::{self, renew};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Purpose, Servers};
-use crate::rotation::{self, Stage};
-use crate::shared::Shared;
-use crate::{paths, sa_rotation, sealed};
+use crate::{paths, sa_rotation, shared_keys};
 
 #[derive(Debug, Subcommand)]
 pub enum Certs {
@@ -86,20 +86,20 @@ impl Certs {
             Self::Keep => certs_daemon::run(Host::current()?)?,
             Self::RotateCa { stage, dry_run } => {
                 let host = Host::control_plane()?;
-                sa_rotation::check_settled(&host)?;
-                rotation::run(&host, stage, dry_run)?;
+                sa_rotation::check_all_applied(&host)?;
+                ca_rotation::run(&host, stage, dry_run)?;
             }
             Self::RotateSa { stage, force, dry_run } => {
                 sa_rotation::run(&Host::control_plane()?, stage, force, dry_run)?
             }
-            Self::CertificateKey => println!("{}", sealed::new_key()),
+            Self::CertificateKey => println!("{}", shared_keys::new_key()),
         }
         Ok(())
     }
 }
 
 fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
-    let (mut wanted, mut written) = (host.wanted(&Shared::known()?.servers), Vec::new());
+    let (mut wanted, mut written) = (host.wanted(&ClusterState::cached()?.servers), Vec::new());
     wanted.kubeconfigs.retain(|one| name == "all" || one.file == name);
     wanted.certificates.retain(|one| name == "all" || upstream_name(&one.path) == upstream_name(name));
     let mut names = Vec::from_iter(wanted.kubeconfigs.iter().map(|one| one.file.clone()));
@@ -112,30 +112,31 @@ fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
         println!("[certs] would renew {}", names.join(", "));
         return Ok(());
     }
-    renew::these(host, &wanted, Renew::Always, None, &mut written).map(|()| report(&written))
+    renew::issue(host, &wanted, Renew::Always, None, &mut written).map(|()| report(&written))
 }
 
 /// Runs `init phase certs|kubeconfig NAME`, which writes the files in `dirs` that are missing or due for renewal.
-pub fn make(host: &Host, dirs: Dirs, sort: &str, name: &str, dry_run: bool) -> anyhow::Result<()> {
-    let servers = if dirs.kubeconfigs == Path::new(paths::ETC) { Shared::known()?.servers } else { Servers::new() };
+pub fn run_phase(host: &Host, dirs: Dirs, phase: &str, name: &str, dry_run: bool) -> anyhow::Result<()> {
+    let servers =
+        if dirs.kubeconfigs == Path::new(paths::ETC) { ClusterState::cached()?.servers } else { Servers::new() };
     let (mut wanted, mut authorities, now) =
         (Wanted { dirs, ..host.wanted(&servers) }, host.authorities(), Timestamp::now());
-    let is_meant = |of: &str, path: &str| sort == of && (name == "all" || upstream_name(path) == name);
-    authorities.retain(|ca| is_meant("certs", ca.path()));
-    wanted.certificates.retain(|one| is_meant("certs", &one.path));
-    wanted.kubeconfigs.retain(|one| is_meant("kubeconfig", one.file.trim_end_matches(".conf")));
+    let is_selected = |of: &str, path: &str| phase == of && (name == "all" || upstream_name(path) == name);
+    authorities.retain(|ca| is_selected("certs", ca.path()));
+    wanted.certificates.retain(|one| is_selected("certs", &one.path));
+    wanted.kubeconfigs.retain(|one| is_selected("kubeconfig", one.file.trim_end_matches(".conf")));
     let count = authorities.len() + wanted.certificates.len() + wanted.kubeconfigs.len();
-    anyhow::ensure!(count > 0 || is_meant("certs", "sa"), "unknown phase {sort}/{name}");
+    anyhow::ensure!(count > 0 || is_selected("certs", "sa"), "unknown phase {phase}/{name}");
     if dry_run {
-        println!("[{sort}] would generate {name} if missing or due for renewal");
+        println!("[{phase}] would generate {name} if missing or due for renewal");
         return Ok(());
     }
     let mut written =
-        certs::ensure_authorities(&wanted.dirs, &authorities, host.key_algorithm(), host.authority_validity(), now)?;
-    if is_meant("certs", "sa") {
+        certs::ensure_cas(&wanted.dirs, &authorities, host.key_algorithm(), host.authority_validity(), now)?;
+    if is_selected("certs", "sa") {
         certs::service_account_keys(&wanted.dirs, host.key_algorithm(), &mut written)?;
     }
-    renew::these(host, &wanted, Renew::Due, None, &mut written).map(|()| report(&written))
+    renew::issue(host, &wanted, Renew::Due, None, &mut written).map(|()| report(&written))
 }
 
 fn report(written: &[PathBuf]) {
@@ -148,15 +149,14 @@ fn report(written: &[PathBuf]) {
 }
 
 fn print_expirations(dirs: &Dirs, output: &Output, now: Timestamp) -> anyhow::Result<()> {
-    let (authorities, leaves): (Vec<_>, Vec<_>) =
-        certs::expirations(dirs)?.into_iter().partition(Expiration::is_authority);
+    let (authorities, leaves): (Vec<_>, Vec<_>) = certs::expirations(dirs)?.into_iter().partition(Expiration::is_ca);
     let file = |name: &str, end| files::suffixed(&dirs.certs.join(name), end);
     let signer = |one: &Expiration| {
         let has_signed = |ca: &&str| {
             files::text(file(ca, "crt"))
                 .is_ok_and(|all| pki::inspect::each(&all).any(|pem| one.facts.is_signed_by(pem)))
         };
-        Ca::ALL.map(Ca::path).into_iter().find(|ca| *ca == one.name || (!one.is_authority() && has_signed(ca)))
+        Ca::ALL.map(Ca::path).into_iter().find(|ca| *ca == one.name || (!one.is_ca() && has_signed(ca)))
     };
     let is_external = |one| signer(one).is_none_or(|ca| !file(ca, "key").exists());
     let object = |one| -> Value {
@@ -166,8 +166,10 @@ fn print_expirations(dirs: &Dirs, output: &Output, now: Timestamp) -> anyhow::Re
     };
     let row = |one| {
         let (ca, is_external, Expiration { name, facts }) = (signer(one).map(upstream_name), is_external(one), one);
-        let (end, left) =
-            (facts.not_after.strftime("%b %d, %Y %H:%M UTC"), output::left(facts.not_after.duration_since(now)));
+        let (end, left) = (
+            facts.not_after.strftime("%b %d, %Y %H:%M UTC"),
+            output::remaining_time(facts.not_after.duration_since(now)),
+        );
         [
             upstream_name(name),
             end.to_string(),
@@ -215,7 +217,7 @@ impl Kubeconfig {
         let (own, now) = (host.local.clone(), Timestamp::now());
         host.overlay(config.as_deref(), Purpose::Init)?;
         host.local = own;
-        let pair = certs::authority(paths::PKI.as_ref(), Ca::Cluster, now)?
+        let pair = certs::load_ca(paths::PKI.as_ref(), Ca::Cluster, now)?
             .with_key_algorithm(host.key_algorithm())
             .issue_user(&client_name, &org, validity_period, now)?;
         let server = format!("https://{}", host.public_endpoint());
@@ -242,7 +244,7 @@ mod tests {
             host.overlay(Some(&path), Purpose::Init)?;
             host.local.node_registration.name = "node".to_owned();
             let stored: Host = serde_json::from_value(json!(host))?;
-            make(&stored, dirs.clone(), "certs", "all", false)
+            run_phase(&stored, dirs.clone(), "certs", "all", false)
         };
         let algorithm = |name: &str| {
             let pem = std::fs::read(dir.path().join(name)).expect(name);

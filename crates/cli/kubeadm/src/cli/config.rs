@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use host_setup::{files, yaml};
 use serde_json::json;
 
-use super::Source;
+use super::ImageArgs;
 use crate::config::{self, Host, Joining, Purpose, Resetting};
 use crate::runtime;
-use crate::token::Grant;
+use crate::token::ValidatedToken;
 use crate::{daemons, images, paths};
 
 #[derive(Debug, Subcommand)]
@@ -54,7 +54,7 @@ pub struct Images {
     #[arg(long)]
     cri_socket: Option<String>,
     #[command(flatten)]
-    source: Source,
+    source: ImageArgs,
 }
 
 impl Config {
@@ -104,7 +104,7 @@ fn validate(path: &Path) -> anyhow::Result<Host> {
         run.joining.into_iter().flat_map(|it| [it.discovery.bootstrap_token.token, it.discovery.tls_bootstrap_token]);
     for token in to_join.map(|token| config::BootstrapToken { token, ..Default::default() }).chain(run.bootstrap_tokens)
     {
-        Grant::new(&token, jiff::Timestamp::now())?;
+        ValidatedToken::new(&token, jiff::Timestamp::now())?;
     }
     if host.name().is_empty() {
         host.local.node_registration.name = "node".to_owned();

@@ -9,15 +9,15 @@ use jiff::{SignedDuration, Timestamp};
 use version_move::{Versions, choice};
 
 use super::certs::{self, DirArgs};
-use super::{Local, Source, Steps, carry_out, duration, phase, set};
+use super::{ImageArgs, NodeArgs, PhaseArgs, duration, phase, run_phases, set};
 use crate::config::{self, Host, Purpose, Run};
 use crate::plan::Plan;
 use crate::registries::settings::Settings;
 use crate::release::Release;
 use crate::step::Step;
 use crate::subnets::Subnets;
-use crate::token::{Grant, Token};
-use crate::{backup, daemons, paths, sealed};
+use crate::token::{Token, ValidatedToken};
+use crate::{backup, daemons, paths, shared_keys};
 
 const WITHHELD: &str = "<value withheld>";
 
@@ -52,9 +52,9 @@ pub struct Init {
     #[command(flatten)]
     dirs: DirArgs,
     #[command(flatten)]
-    source: Source,
+    source: ImageArgs,
     #[command(flatten)]
-    steps: Steps,
+    steps: PhaseArgs,
 }
 
 #[derive(Debug, Args)]
@@ -64,7 +64,7 @@ struct ClusterArgs {
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
-    local: Local,
+    local: NodeArgs,
     /// Address (HOST[:PORT]) of a load balancer in front of the API servers; optional, even for high availability
     #[arg(long)]
     control_plane_endpoint: Option<String>,
@@ -125,7 +125,7 @@ impl ClusterArgs {
 
 /// Disables the add-on of a skipped phase in the whole cluster, as upstream does. Returns whether the phase belongs to
 /// an add-on.
-pub fn switch_off(cluster: &mut config::Cluster, phase: &str) -> bool {
+pub fn disable_addon(cluster: &mut config::Cluster, phase: &str) -> bool {
     let disabled = match phase {
         "addon/kube-proxy" => &mut cluster.proxy.disabled,
         "addon/coredns" | "addon/kube-dns" => &mut cluster.dns.disabled,
@@ -142,7 +142,7 @@ fn default_for_other_cni(cluster: &mut config::Cluster, installed: Option<config
     let (pods, dir) = match installed {
         Some(installed) => (installed.dns.pods, installed.cni_bin_dir),
         None if cluster.podnet.is_off() => {
-            ((!cluster.dns.is_off()).then_some(true), Some(crate::cni_setup::USUAL_DIR.to_owned()))
+            ((!cluster.dns.is_off()).then_some(true), Some(crate::cni_setup::DEFAULT_DIR.to_owned()))
         }
         None => return,
     };
@@ -173,9 +173,9 @@ impl Init {
         host.kubernetes_versions = choice::for_init(version, existing_versions(&host), &settings)?;
         let (key, tokens) = (self.key(&run)?, self.tokens(&run)?);
         let named = phase.as_deref().map(|phase| phase.split_once('/').unwrap_or((phase, "all")));
-        if let Some((sort @ ("certs" | "kubeconfig"), name)) = named {
+        if let Some((phase @ ("certs" | "kubeconfig"), name)) = named {
             let dirs = host_setup::certs::Dirs { certs: host.cert_dir().to_owned(), ..self.dirs.dirs() };
-            return certs::make(&host, dirs, sort, name, run.dry_run);
+            return certs::run_phase(&host, dirs, phase, name, run.dry_run);
         }
         ensure!(
             self.dirs.dirs().kubeconfigs == Path::new(paths::ETC),
@@ -196,7 +196,12 @@ impl Init {
         let registries = self.registries.as_deref().map(Settings::read).transpose()?;
         let plan = self.cluster.local.preflight(&host, &run)?;
         let plan = plan.init(&host, Release::of(&host)?, tokens.clone(), key.clone());
-        carry_out(plan.add_to("upload-config", registries.map(Step::UploadRegistries)), phase.as_deref(), &run, &host)?;
+        run_phases(
+            plan.add_to("upload-config", registries.map(Step::UploadRegistries)),
+            phase.as_deref(),
+            &run,
+            &host,
+        )?;
         // A token that this run has only generated does not exist in the cluster.
         let is_given = self.token.is_some() || run.bootstrap_tokens.first().is_some_and(|first| first.token.is_some());
         self.skip_token_print |= !is_given && phase.as_deref() == Some("show-join-command");
@@ -229,14 +234,14 @@ impl Init {
             eprintln!("warning: allocate-node-cidrs is false, so kube-podnet is disabled: install a CNI plugin");
             host.cluster.podnet.disabled = Some(true);
         }
-        run.skip_phases.retain(|phase| !switch_off(&mut host.cluster, phase));
+        run.skip_phases.retain(|phase| !disable_addon(&mut host.cluster, phase));
         default_for_other_cni(&mut host.cluster, Host::installed().ok().flatten().map(|installed| installed.cluster));
         self.cluster.fill(&mut host).map(|()| (host, run))
     }
 
     fn key(&self, run: &Run) -> anyhow::Result<Option<String>> {
         let given = self.certificate_key.clone().or(run.certificate_key.clone()).filter(|key| !key.is_empty());
-        let key = given.unwrap_or_else(sealed::new_key);
+        let key = given.unwrap_or_else(shared_keys::new_key);
         ensure!(
             key.len() == 64 && key.bytes().all(|c| c.is_ascii_hexdigit()),
             "--certificate-key must be 64 hex digits: generate one with `kubeadm certs certificate-key`"
@@ -245,14 +250,14 @@ impl Init {
     }
 
     /// Returns at least one token. The flags apply to the first.
-    fn tokens(&self, run: &Run) -> anyhow::Result<Vec<Grant>> {
+    fn tokens(&self, run: &Run) -> anyhow::Result<Vec<ValidatedToken>> {
         let mut all = run.bootstrap_tokens.clone();
         if all.is_empty() {
             all.push(config::BootstrapToken { description: "Created by kubeadm init".into(), ..Default::default() });
         }
         set(&mut all[0].token, &self.token.as_ref().map(|token| Some(token.text())));
         set(&mut all[0].ttl, &self.token_ttl);
-        all.iter().map(|asked| Grant::new(asked, Timestamp::now())).collect()
+        all.iter().map(|spec| ValidatedToken::new(spec, Timestamp::now())).collect()
     }
 
     fn show_join_command(&self, host: &Host, token: &Token, key: Option<String>) -> anyhow::Result<()> {
@@ -285,9 +290,9 @@ pub struct Restore {
     #[arg(long, value_name = "ADDRESS")]
     control_plane_endpoint: Option<String>,
     #[command(flatten)]
-    local: Local,
+    local: NodeArgs,
     #[command(flatten)]
-    steps: Steps,
+    steps: PhaseArgs,
 }
 
 impl Restore {
@@ -325,7 +330,7 @@ impl Restore {
         );
         let revokes = run.skip_phases.iter().all(|phase| phase != backup::revoked::PHASE);
         let revoked = if revokes { backup::revoked::since(&host, &self.file, &mut secrets)? } else { Vec::new() };
-        carry_out(
+        run_phases(
             self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file, revoked),
             None,
             &run,
@@ -351,7 +356,7 @@ mod tests {
             ("addon/kube-proxy", true, (false, None)),
         ] {
             let mut cluster = config::Cluster::default();
-            switch_off(&mut cluster, skipped);
+            disable_addon(&mut cluster, skipped);
             let installed = (!is_new).then(|| cluster.clone());
             default_for_other_cni(&mut cluster, installed);
             assert_eq!((cluster.dns.has_pods(), cluster.cni_bin_dir.as_deref()), expected, "{skipped} {is_new}");

@@ -9,12 +9,12 @@ use client::kubeconfig::Kubeconfig;
 use host_setup::rest::{Api, SECRETS, has_condition};
 use host_setup::{files, system};
 
-use super::{Local, Steps, carry_out, phase};
+use super::{NodeArgs, PhaseArgs, phase, run_phases};
+use crate::cluster_state::{self, ClusterState};
 use crate::config::{self, Host, Joining, Purpose};
 use crate::release::Release;
-use crate::shared::{self, Shared};
 use crate::token::{CERTS, Token};
-use crate::{paths, sealed};
+use crate::{paths, shared_keys};
 
 #[derive(Debug, Args)]
 pub struct Join {
@@ -54,9 +54,9 @@ pub struct Join {
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
-    local: Local,
+    local: NodeArgs,
     #[command(flatten)]
-    steps: Steps,
+    steps: PhaseArgs,
 }
 
 impl Join {
@@ -74,18 +74,18 @@ impl Join {
         let endpoint =
             format!("{}:{}", token.server.host().unwrap_or_default(), token.server.port_u16().unwrap_or(443));
         let api = Api::of(token.clone())?;
-        let map = api.get(shared::PATH)?;
-        let (mut host, shared) = (shared::configured(&host, &map)?, Shared::of(&map)?);
+        let map = api.get(cluster_state::PATH)?;
+        let (mut host, shared) = (cluster_state::with_config(&host, &map)?, ClusterState::of(&map)?);
         host.kubernetes_versions = version_move::Versions::all(version_move::stored::of(&map)?);
         self.local.fill(&mut host, Some(&endpoint))?;
         run.ca_cert_path.iter().try_for_each(|path| crate::cert_dir::check_ca_path(&host, path))?;
-        check_place(&api, &host, &shared)?;
+        check_no_conflicts(&api, &host, &shared)?;
         let (plan, release) = (self.local.preflight(&host, &run)?, Release::of(&host)?);
         let plan = match self.control_plane {
             true => plan.join_control_plane(&host, release, shared, self.secrets(&api, &host)?),
             false => plan.join(&host, release, shared, token),
         };
-        carry_out(plan, phase.as_deref(), &run, &host)?;
+        run_phases(plan, phase.as_deref(), &run, &host)?;
         if !run.dry_run && phase.is_none() {
             println!("\nThis node has joined the cluster.");
             self.fleet_pin.iter().try_for_each(fleet::enable)?;
@@ -96,8 +96,8 @@ impl Join {
     /// Verifies the cluster, and returns the bootstrap kubeconfig that this host uses until it has certificates.
     fn discover(&self, timeout: Duration) -> anyhow::Result<Kubeconfig> {
         let mut found = match &self.discovery_file {
-            Some(file) => by_file(file)?,
-            None => self.by_token(timeout)?,
+            Some(file) => discover_by_file(file)?,
+            None => self.discover_by_token(timeout)?,
         };
         if let Some(token) = self.tls_bootstrap_token.as_ref().or(self.token.as_ref()) {
             found.token = Some(token.text());
@@ -109,7 +109,7 @@ impl Join {
         Ok(found)
     }
 
-    fn by_token(&self, timeout: Duration) -> anyhow::Result<Kubeconfig> {
+    fn discover_by_token(&self, timeout: Duration) -> anyhow::Result<Kubeconfig> {
         let endpoint =
             self.endpoint.as_deref().context("an API server address (HOST:PORT) or --discovery-file is required")?;
         let token = self
@@ -123,7 +123,7 @@ impl Join {
             "token-based discovery requires --discovery-token-ca-cert-hash or \
              --discovery-token-unsafe-skip-ca-verification"
         );
-        system::until(timeout, || token.discover(endpoint, pins))
+        system::retry(timeout, || token.discover(endpoint, pins))
             .context("couldn't validate the identity of the API Server")
     }
 
@@ -157,9 +157,9 @@ impl Join {
         Ok(())
     }
 
-    fn secrets(&self, api: &Api, host: &Host) -> anyhow::Result<sealed::Files> {
+    fn secrets(&self, api: &Api, host: &Host) -> anyhow::Result<shared_keys::Files> {
         let Some(key) = &self.certificate_key else {
-            return sealed::own(host).with_context(|| {
+            return shared_keys::read(host).with_context(|| {
                 format!(
                     "cannot load the cluster's CAs and keys: set --certificate-key, or copy {} from a control-plane \
                      node to {}",
@@ -169,7 +169,7 @@ impl Join {
             });
         };
         let secret = api.find(&format!("{SECRETS}/{CERTS}"))?;
-        sealed::open(
+        shared_keys::decrypt(
             &secret.context(
                 "Secret kube-system/kubeadm-certs does not exist or has expired: run `kubeadm init phase upload-certs \
                  --upload-certs` on a control-plane node",
@@ -180,7 +180,7 @@ impl Join {
 }
 
 /// Reads a discovery file: a full kubeconfig, or one with only a cluster, as in `cluster-info`.
-fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
+fn discover_by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
     ensure!(
         !path.starts_with("https:"),
         "--discovery-file does not accept URLs: download {} and pass the local path",
@@ -214,7 +214,7 @@ fn displaces(host: &Host, servers: &config::Servers) -> bool {
 }
 
 /// Fails if the host would replace another node, or holds data of another cluster.
-fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
+fn check_no_conflicts(api: &Api, host: &Host, shared: &ClusterState) -> anyhow::Result<()> {
     let (name, address) = (host.name(), host.address().ip().to_string());
     let node = api.find(&format!("/api/v1/nodes/{name}"))?.unwrap_or_default();
     let is_here = crate::node_addresses::includes(&node, &address);
@@ -232,9 +232,9 @@ fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
         has_same_port || !host.is_control_plane || host.virtual_ip().is_none(),
         "with a virtual IP, all API servers need the same port: set --apiserver-bind-port"
     );
-    let known = Shared::known()?;
-    let pins = shared::pins(&files::read(&host.locate(paths::CA.as_ref()))?.unwrap_or_default());
-    let is_known = pins.is_empty() || shared::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
+    let known = ClusterState::cached()?;
+    let pins = cluster_state::pins(&files::read(&host.locate(paths::CA.as_ref()))?.unwrap_or_default());
+    let is_known = pins.is_empty() || cluster_state::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
     ensure!(
         known.epoch.is_empty() || known.epoch == shared.epoch || files::is_empty(paths::STORE),
         "{} contains data from before the cluster was restored: run `kubeadm reset` first",

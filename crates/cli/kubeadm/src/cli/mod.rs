@@ -147,7 +147,7 @@ enum Explain {
 }
 
 #[derive(Debug, Args)]
-struct Steps {
+struct PhaseArgs {
     /// Print the steps without running them
     #[arg(long)]
     dry_run: bool,
@@ -156,7 +156,7 @@ struct Steps {
     skip_phases: Vec<String>,
 }
 
-impl Steps {
+impl PhaseArgs {
     /// Applies the flags to the options from the configuration file. Flags take precedence.
     fn complete(&self, mut run: Run) -> Run {
         run.dry_run |= self.dry_run;
@@ -176,7 +176,7 @@ fn phase(words: &[String]) -> anyhow::Result<Option<String>> {
     }
 }
 
-fn carry_out(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow::Result<()> {
+fn run_phases(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow::Result<()> {
     let plan = match phase {
         Some(phase) => plan.only(phase)?,
         None => plan.without(&run.skip_phases)?,
@@ -185,9 +185,9 @@ fn carry_out(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow:
     plan.run_within(&run.timeouts, host, run.dry_run)
 }
 
-/// What says which host this is.
+/// The name, addresses and container runtime of this node.
 #[derive(Debug, Args)]
-struct Local {
+struct NodeArgs {
     /// Name of this node [default: the hostname]
     #[arg(long)]
     node_name: Option<String>,
@@ -212,7 +212,7 @@ struct Local {
     ignore_preflight_errors: Vec<String>,
 }
 
-impl Local {
+impl NodeArgs {
     /// Applies the flags, which override the configuration file, and detects what neither sets. The address is taken
     /// from the route to `towards`.
     fn fill(&self, host: &mut Host, towards: Option<&str>) -> anyhow::Result<()> {
@@ -226,7 +226,7 @@ impl Local {
             node.name = system::hostname()?;
         }
         node.name.make_ascii_lowercase();
-        // Certificates are made for these, so kubeadm must know what the kubelet is told.
+        // The certificates must cover the kubelet's `node-ip`, so kubeadm takes over that argument.
         let named = node.kubelet_extra_args.extract_if(.., |arg| arg.name == "node-ip").last();
         let mut own: Vec<IpAddr> = match named.filter(|_| self.node_ip.is_empty()) {
             Some(arg) => arg
@@ -268,13 +268,13 @@ impl Local {
             "this host is already set up with a different configuration: change it with `kubeadm upgrade apply \
              --config` or `kubeadm change-address`, or run `kubeadm reset` first"
         );
-        let when = if before.is_some() { When::Always } else { When::Before };
+        let when = if before.is_some() { When::Always } else { When::BeforeSetup };
         let ignored = [&self.ignore_preflight_errors[..], &run.node_registration.ignore_preflight_errors].concat();
         if self.open_firewall.is_none() {
-            firewall::warn_if_closed();
+            firewall::warn_if_blocking();
         }
         let open = self.open_firewall.clone().map(Step::OpenFirewall);
-        Ok(Plan::default().then("preflight", [Step::Check(when, ignored)]).then("firewall", open))
+        Ok(Plan::default().then("preflight", [Step::Preflight(when, ignored)]).then("firewall", open))
     }
 }
 
@@ -287,9 +287,9 @@ fn node_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Upstream's choice of images.
+/// Upstream's flags that select the control plane's images.
 #[derive(Debug, Args)]
-struct Source {
+struct ImageArgs {
     /// Kubernetes version of a new cluster: v1.36 or v1.37, with any patch version [default: v1.37]
     #[arg(long)]
     kubernetes_version: Option<String>,
@@ -298,7 +298,7 @@ struct Source {
     image_repository: Option<String>,
 }
 
-impl Source {
+impl ImageArgs {
     fn check(&self) -> anyhow::Result<Option<features::Version>> {
         if self.image_repository.is_some() {
             eprintln!("warning: --image-repository has no effect: components run from the package's binaries");
@@ -382,7 +382,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
             .run(&volumes::of(&Host::current()?, kubeconfig.as_deref())?)
             .map(|(json, text)| output.print(&[json], || text)),
         Command::VirtualIp => crate::virtual_ip::run(&Host::control_plane()?),
-        Command::OpenFirewall { networks } => firewall::open(&firewall::needs(&Host::current()?), &networks),
+        Command::OpenFirewall { networks } => firewall::open(&firewall::traffic(&Host::current()?), &networks),
         Command::Doctor(args) => doctor::run(Host::current()?, args),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
         Command::Explain(Explain::Decision(args)) => explain::decision(&args),

@@ -30,7 +30,7 @@ impl Output {
 }
 
 /// Formats a remaining time in its largest unit.
-pub fn left(time: SignedDuration) -> String {
+pub fn remaining_time(time: SignedDuration) -> String {
     let units = [(365 * 86_400, 'y'), (86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
     let unit = units.into_iter().find(|(seconds, _)| time.as_secs() >= *seconds);
     unit.map_or_else(|| "<invalid>".to_owned(), |(seconds, unit)| format!("{}{unit}", time.as_secs() / seconds))

@@ -6,11 +6,11 @@ use anyhow::ensure;
 use clap::Args;
 use host_setup::{files, system};
 
-use super::{Steps, carry_out, phase, set};
+use super::{PhaseArgs, phase, run_phases, set};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
-use crate::shared::Shared;
 use crate::{backup, cleanup, fence, paths, removal, volumes};
 
 const OTHERS_ARE_OFF: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
@@ -43,7 +43,7 @@ pub struct Reset {
     #[arg(long, hide = true)]
     ignore_preflight_errors: Vec<String>,
     #[command(flatten)]
-    steps: Steps,
+    steps: PhaseArgs,
 }
 
 impl Reset {
@@ -88,13 +88,13 @@ impl Reset {
             })?;
         }
         let occasion = if fence::is_set() { "superseded" } else { "reset" };
-        let store = (!backup::stopped::data().is_empty()).then(|| backup::place(occasion));
+        let store = (!backup::stopped::data_dirs().is_empty()).then(|| backup::new_path(occasion));
         let may_have_last_keys = (has_nothing_to_leave || skips("remove-etcd-member"))
             && host.is_control_plane
             && !host.has_store()
             && std::path::Path::new(paths::ENCRYPTION).exists();
-        carry_out(
-            Plan::reset(&host, has_nothing_to_leave, store, may_have_last_keys.then(|| backup::place("keys"))),
+        run_phases(
+            Plan::reset(&host, has_nothing_to_leave, store, may_have_last_keys.then(|| backup::new_path("keys"))),
             phase.as_deref().map(|phase| if phase == "cleanup-node" { "cleanup-node/all" } else { phase }),
             &run,
             &host,
@@ -131,7 +131,7 @@ fn preflight() -> anyhow::Result<()> {
 fn is_last(host: &Host) -> bool {
     let members = host.has_store().then(|| Members::of(host).and_then(|mut store| store.list()).ok()).flatten();
     let voters = members.iter().flatten().filter(|member| !member.is_learner()).count();
-    voters <= 1 && Shared::known().unwrap_or_default().servers.keys().all(|name| name == host.name())
+    voters <= 1 && ClusterState::cached().unwrap_or_default().servers.keys().all(|name| name == host.name())
 }
 
 fn has_backups(directory: &str) -> bool {

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use super::output::{self, Output};
 use super::{duration, set};
+use crate::cluster_state::ClusterState;
 use crate::config::{BootstrapToken, Host, Purpose};
-use crate::shared::Shared;
-use crate::token::{Grant, Token};
+use crate::token::{Token, ValidatedToken};
 
 const ADMIN: &str = "/etc/kubernetes/admin.conf";
 
@@ -81,7 +81,7 @@ struct Create {
 
 impl Tokens {
     pub fn run(self) -> anyhow::Result<()> {
-        let api = || Api::by(&self.kubeconfig);
+        let api = || Api::from_file(&self.kubeconfig);
         match &self.command {
             Command::Generate => println!("{}", Token::generate().text()),
             Command::List(output) => list(&api()?, output)?,
@@ -101,25 +101,26 @@ impl Tokens {
         Ok(())
     }
 
-    fn create(&self, asked: &Create) -> anyhow::Result<()> {
-        let (grants, api) = (asked.grants()?, Api::by(&self.kubeconfig)?);
-        let mut said = grants[0].token.text();
-        if asked.print_join_command {
+    fn create(&self, spec: &Create) -> anyhow::Result<()> {
+        let (grants, api) = (spec.grants()?, Api::from_file(&self.kubeconfig)?);
+        let mut output = grants[0].token.text();
+        if spec.print_join_command {
             let server = client::kubeconfig::read(&self.kubeconfig)?.server;
             let endpoint = server.authority().map(ToString::to_string).unwrap_or_default();
-            said = grants[0].token.join_command(&endpoint, &Shared::fetch(&api)?.bundle) + &fleet::join_flag(&api);
-            said.extend(asked.certificate_key.iter().map(|key| format!(" --control-plane --certificate-key {key}")));
+            output =
+                grants[0].token.join_command(&endpoint, &ClusterState::fetch(&api)?.bundle) + &fleet::join_flag(&api);
+            output.extend(spec.certificate_key.iter().map(|key| format!(" --control-plane --certificate-key {key}")));
         }
         let path = format!("{SECRETS}{}", if self.dry_run { "?dryRun=All" } else { "" });
         grants.iter().try_for_each(|grant| api.post(&path, &grant.secret()).map(drop))?;
-        println!("{said}");
+        println!("{output}");
         Ok(())
     }
 }
 
 impl Create {
     /// Returns at least one token. The flags apply to the first.
-    fn grants(&self) -> anyhow::Result<Vec<Grant>> {
+    fn grants(&self) -> anyhow::Result<Vec<ValidatedToken>> {
         let mut all = Host::default().overlay(self.config.as_deref(), Purpose::Init)?.bootstrap_tokens;
         all.resize_with(all.len().max(1), Default::default);
         set(&mut all[0].token, &self.token.as_ref().map(|token| Some(token.text())));
@@ -127,7 +128,7 @@ impl Create {
         set(&mut all[0].description, &self.description);
         set(&mut all[0].usages, &self.usages);
         set(&mut all[0].groups, &self.groups.clone().map(Some));
-        all.iter().map(|asked| Grant::new(asked, Timestamp::now())).collect()
+        all.iter().map(|spec| ValidatedToken::new(spec, Timestamp::now())).collect()
     }
 }
 
@@ -154,7 +155,8 @@ fn list(api: &Api, output: &Output) -> anyhow::Result<()> {
             "expires": one.expires, "usages": one.usages, "groups": one.groups})
     };
     let row = |one: BootstrapToken| {
-        let left = one.expires.map_or("<forever>".into(), |end| output::left(end.duration_since(Timestamp::now())));
+        let left =
+            one.expires.map_or("<forever>".into(), |end| output::remaining_time(end.duration_since(Timestamp::now())));
         let end = one.expires.map_or("<never>".into(), |end| end.to_string());
         [
             one.token.unwrap_or_default(),

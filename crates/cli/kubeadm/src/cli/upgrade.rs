@@ -16,7 +16,7 @@ use crate::plan::Plan;
 use crate::release::state::State;
 use crate::release::{self, Release};
 use crate::step::Step;
-use crate::{backup, daemons, rollback, shared, upgrade};
+use crate::{backup, cluster_state, daemons, rollback, upgrade};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
@@ -121,7 +121,7 @@ impl Target {
         let cluster_virtual_ip = new.virtual_ip();
         let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
         for phase in &run.skip_phases {
-            super::init::switch_off(&mut new.cluster, phase);
+            super::init::disable_addon(&mut new.cluster, phase);
         }
         ensure!(new.has_store() == now.has_store(), "an upgrade cannot switch between etcd.local and etcd.external");
         ensure!(
@@ -174,9 +174,9 @@ impl Target {
 }
 
 fn stored_config(now: &Host) -> anyhow::Result<Value> {
-    match now.api()?.get(shared::PATH) {
+    match now.api()?.get(cluster_state::PATH) {
         // After `move-leases`, a load balancer has no ready API server until this command has run.
-        Err(error) if now.is_control_plane => now.api_at(now.address())?.get(shared::PATH).map_err(|_| error),
+        Err(error) if now.is_control_plane => now.api_at(now.address())?.get(cluster_state::PATH).map_err(|_| error),
         found => found,
     }
 }
@@ -185,8 +185,8 @@ fn stored_config(now: &Host) -> anyhow::Result<Value> {
 fn with_stored_config(now: &Host) -> anyhow::Result<Host> {
     let stored = stored_config(now)?;
     // A change that admission has deferred already applies to this host.
-    let deferred = if Write::Config.is_deferred() { shared::after_upload(&stored)? } else { None };
-    shared::configured(now, &deferred.unwrap_or(stored))
+    let deferred = if Write::Config.is_deferred() { cluster_state::after_upload(&stored)? } else { None };
+    cluster_state::with_config(now, &deferred.unwrap_or(stored))
 }
 
 impl Upgrade {
@@ -202,9 +202,9 @@ impl Upgrade {
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
                 match &state {
-                    State::Upgrading { from: left, .. } | State::RollingBack { from: left, .. } => {
+                    State::Upgrading { from: origin, .. } | State::RollingBack { from: origin, .. } => {
                         println!(
-                            "An upgrade or rollback was interrupted, and some components may still run {left}. Run \
+                            "An upgrade or rollback was interrupted, and some components may still run {origin}. Run \
                              that command again."
                         )
                     }
@@ -219,7 +219,7 @@ impl Upgrade {
                     _ => println!("To apply the upgrade, run: kubeadm upgrade apply"),
                 }
                 if let Some([stored, _]) = versions {
-                    version_move::announce(stored, moving.is_some());
+                    version_move::print_version(stored, moving.is_some());
                 }
                 moving.as_ref().map_or(Ok(()), Move::show)
             }
@@ -265,7 +265,7 @@ impl Apply {
         skip_phases.retain(|phase| {
             ![now, &new].iter().any(|host| {
                 let mut cluster = host.cluster.clone();
-                super::init::switch_off(&mut cluster, phase) && cluster == host.cluster
+                super::init::disable_addon(&mut cluster, phase) && cluster == host.cluster
             })
         });
         // The interrupted run has already taken the snapshot from before the upgrade.
@@ -286,9 +286,9 @@ impl Apply {
         if let Some(report) = moving.as_ref().map(Move::check).transpose()?.flatten() {
             report.confirm(yes || force || options.force_upgrade || dry_run)?;
         }
-        let schedule = backup::schedule::was_never_offered(&new).then(|| Step::ScheduleBackups.best_effort());
+        let schedule = backup::schedule::predates_timer(&new).then(|| Step::ScheduleBackups.best_effort());
         let last = Plan::upgraded(&new, uploads).then("scheduled-backups", schedule).without(&after)?;
-        Plan::prepare(now, Some(release), backup::place("upgrade"))
+        Plan::prepare(now, Some(release), backup::new_path("upgrade"))
             .without(&before)?
             .run_within(&timeouts, now, dry_run)?;
         let transition = state.upgrade(&name);

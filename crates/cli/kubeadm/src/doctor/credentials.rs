@@ -8,9 +8,9 @@ use anyhow::Context;
 use host_setup::certs;
 use jiff::Timestamp;
 
-use super::none_of;
+use super::fail_on_any;
 use crate::config::{self, Host};
-use crate::key_check::{damaged_keys, unpaired};
+use crate::key_check::{damaged_keys, key_mismatch};
 use crate::paths;
 
 pub fn certificates(_: &Host) -> anyhow::Result<String> {
@@ -19,7 +19,7 @@ pub fn certificates(_: &Host) -> anyhow::Result<String> {
         |facts: &pki::Facts| now > facts.not_before + facts.not_after.duration_since(facts.not_before) * 2 / 3;
     let late = all.iter().filter(|one| is_late(&one.facts) || now < one.facts.not_before);
     let first = all.iter().min_by_key(|one| one.facts.not_after).context("no certificates found")?;
-    let said = |one: &certs::Expiration| {
+    let describe = |one: &certs::Expiration| {
         let (name, from, to) = (&one.name, one.facts.not_before, one.facts.not_after);
         match (now < from, now < to) {
             (true, _) => format!("{name} is not valid before {from}"),
@@ -27,16 +27,17 @@ pub fn certificates(_: &Host) -> anyhow::Result<String> {
             _ => format!("{name} expired at {to}"),
         }
     };
-    none_of(
-        late.map(said),
+    fail_on_any(
+        late.map(describe),
         format!("{} valid; the next to expire is {}, at {}", all.len(), first.name, first.facts.not_after),
     )
 }
 
 pub fn keys(host: &Host) -> anyhow::Result<String> {
-    let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().filter_map(|one| unpaired(&one.path));
+    let leaves =
+        host.wanted(&config::Servers::new()).certificates.into_iter().filter_map(|one| key_mismatch(&one.path));
     let of_cluster = if host.is_control_plane { damaged_keys(host) } else { Vec::new() };
-    none_of(of_cluster.into_iter().chain(leaves), "all certificates match their private keys")
+    fail_on_any(of_cluster.into_iter().chain(leaves), "all certificates match their private keys")
 }
 
 pub fn modes(_: &Host) -> anyhow::Result<String> {
@@ -52,5 +53,5 @@ pub fn modes(_: &Host) -> anyhow::Result<String> {
             .then(|| format!("non-root users can {may} {}", path.display()))
     };
     let all = BTreeSet::from_iter(dirs.chain(within).chain([paths::STORE.into()]));
-    none_of(all.into_iter().filter_map(fault), "ownership and permissions are correct")
+    fail_on_any(all.into_iter().filter_map(fault), "ownership and permissions are correct")
 }

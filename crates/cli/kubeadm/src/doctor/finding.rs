@@ -43,12 +43,11 @@ impl Finding {
         Self::new(Status::Warn, text)
     }
 
-    /// The check failed.
     pub fn fail(text: impl Into<String>) -> Self {
         Self::new(Status::Fail, text)
     }
 
-    /// Replaces the usual fix of the check.
+    /// Overrides the check's default fix.
     #[must_use]
     pub fn with_fix(self, fix: impl Into<String>) -> Self {
         Self { fix: Some(fix.into()), ..self }
@@ -73,7 +72,7 @@ impl Finding {
     }
 
     /// Formats the finding for a terminal. Its text may come from the cluster, so control characters are escaped.
-    pub(super) fn render(&self, check: &str, usual_fix: &str) -> String {
+    pub(super) fn render(&self, check: &str, default_fix: &str) -> String {
         let status = match self.status {
             Status::Ok => "ok",
             Status::Skip => "skip",
@@ -81,7 +80,7 @@ impl Finding {
             Status::Fail => "FAIL",
         };
         let line = format!("{status:<5} {check:<17} {}\n", inspect::escape(&self.text));
-        let fix = self.fix.as_deref().unwrap_or(usual_fix);
+        let fix = self.fix.as_deref().unwrap_or(default_fix);
         if self.is_problem() { format!("{line}{:24}fix: {}\n", "", inspect::escape(fix)) } else { line }
     }
 }

@@ -18,5 +18,5 @@ pub fn features(host: &Host) -> anyhow::Result<String> {
         (if host.proxy["mode"] == "nftables" { Feature::NftablesProxy } else { Feature::IptablesProxy }, has_proxy),
     ];
     let used = Vec::from_iter(used.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)));
-    super::none_of(kernel::problems(&used), "no required module or cgroup controller is missing")
+    super::fail_on_any(kernel::problems(&used), "no required module or cgroup controller is missing")
 }

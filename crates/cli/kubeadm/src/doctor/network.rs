@@ -7,7 +7,7 @@ use host_setup::built_ins::Dns;
 use host_setup::{files, system};
 
 use super::finding::Finding;
-use super::{none_of, sysctl};
+use super::{fail_on_any, sysctl};
 use crate::config::Host;
 use crate::runtime;
 
@@ -21,7 +21,7 @@ pub fn sysctls(host: &Host) -> anyhow::Result<String> {
     };
     let off = host.cluster.networking.pod_subnet.families().into_iter().flat_map(of_family).filter(is_off);
     let good = if has_bridge { "IP forwarding and bridge netfilter are enabled" } else { "IP forwarding is enabled" };
-    none_of(off.map(|key| format!("sysctl {key} must be 1")), good)
+    fail_on_any(off.map(|key| format!("sysctl {key} must be 1")), good)
 }
 
 /// Returns the iptables program and the nft family for the host's IP family.
@@ -32,10 +32,10 @@ fn filters(host: &Host) -> (&'static str, &'static str) {
 /// ufw and firewalld without our rules get only a warning, because the administrator may have written others.
 pub fn firewall(host: &Host) -> anyhow::Result<String> {
     let (tool, family) = filters(host);
-    let closed = crate::firewall::closed_chains(tool, family);
+    let closed = crate::firewall::dropping_chains(tool, family);
     let faults = closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic"));
-    let summary = none_of(faults, "no chain drops all forwarded traffic")?;
-    let Some(name) = crate::firewall::closed().pop() else { return Ok(summary) };
+    let summary = fail_on_any(faults, "no chain drops all forwarded traffic")?;
+    let Some(name) = crate::firewall::blocking().pop() else { return Ok(summary) };
     let warning = Finding::warn(format!("{name} is active, and its default rules block pods and other nodes"));
     Err(warning.with_fix("unless you have written rules for the cluster, run `kubeadm open-firewall`").into())
 }
@@ -48,7 +48,7 @@ pub fn cni(host: &Host) -> anyhow::Result<String> {
     let words = Vec::from_iter(args.iter().flat_map(|arg| arg.splitn(2, '=')));
     let dir = words.windows(2).rfind(|pair| pair[0] == "--cni-conf-dir").map_or("/etc/cni/net.d", |pair| pair[1]);
     let conflicts = host_setup::cni::overridden(Path::new(dir)).into_iter();
-    none_of(
+    fail_on_any(
         conflicts
             .map(|path| format!("{} conflicts with kube-podnet: its pods would bypass NetworkPolicy", path.display())),
         "kube-podnet reports no conflicting CNI configuration",
@@ -71,7 +71,7 @@ pub fn cni_plugins(host: &Host) -> anyhow::Result<String> {
     let (shown, dirs) = (file.display(), searched.join(", "));
     let config = serde_json::from_str(&files::text(&file)?).with_context(|| format!("{shown} is not valid JSON"))?;
     let missing = host_setup::cni::missing_plugins(&config, &searched).into_iter();
-    none_of(
+    fail_on_any(
         missing.map(|name| format!("{shown} needs {name}, which the runtime does not find in {dirs}")),
         format!("the plugins of {shown} are in {dirs}"),
     )
@@ -86,7 +86,7 @@ pub fn dns_pod(host: &Host) -> anyhow::Result<String> {
         return Ok("skipped: an add-on serves DNS".to_owned());
     }
     let is_ready = dns.ready_pods().any(|pod| pod["nodeName"] == host.name());
-    none_of((!is_ready).then(|| "this node has no ready DNS pod".to_owned()), "ready")
+    fail_on_any((!is_ready).then(|| "this node has no ready DNS pod".to_owned()), "ready")
 }
 
 fn has_cni() -> bool {
@@ -115,5 +115,5 @@ pub fn rules(host: &Host) -> anyhow::Result<String> {
         (!host.cluster.podnet.is_off() && !has_cni()).then_some("the CNI configuration is missing"),
         (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("pod FORWARD rules are missing"),
     ];
-    none_of(faults.into_iter().flatten().map(str::to_owned), "all required network rules are present")
+    fail_on_any(faults.into_iter().flatten().map(str::to_owned), "all required network rules are present")
 }

@@ -12,13 +12,14 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::finding::Finding;
-use super::{REQUEST_TIMEOUT, is_served, none_of, one_line};
+use super::{REQUEST_TIMEOUT, fail_on_any, is_served, one_line};
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
-use crate::shared::{self, Shared};
-use crate::store_recovery::health::{self, FOREIGN};
+use crate::store_recovery::health::{self, OTHER_CLUSTER};
 
 pub const NO_STORE: &str = "skipped: no store member on this node";
-const BEHIND: &str = "the cluster was restored and this node has not resynced: run `systemctl restart kube-certs` here";
+const NOT_RESYNCED: &str =
+    "the cluster was restored and this node has not resynced: run `systemctl restart kube-certs` here";
 const UNLISTED: &str = "this host is not a registered API server: run `kubeadm reset` if it was removed, or rerun \
     `kubeadm join` if the join was interrupted";
 /// The fix when no API server is ready. It omits `kubeadm remove-node`, which needs the API.
@@ -35,7 +36,7 @@ fn connection(host: &Host) -> &'static Result<Api, String> {
     static CONNECTION: OnceLock<Result<Api, String>> = OnceLock::new();
     let connect = || {
         let api = host.api()?.with_timeout(REQUEST_TIMEOUT);
-        api.find(shared::PATH).map(|_| api)
+        api.find(cluster_state::PATH).map(|_| api)
     };
     CONNECTION.get_or_init(|| connect().map_err(|error| one_line(&error.root_cause().to_string())))
 }
@@ -57,14 +58,14 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
         return Ok("skipped: not a control-plane node".to_owned());
     }
     let Some(external) = &host.cluster.etcd.external else {
-        let known = Shared::known().unwrap_or_default().servers.into_iter().map(|(name, at)| (at.ip(), name));
+        let known = ClusterState::cached().unwrap_or_default().servers.into_iter().map(|(name, at)| (at.ip(), name));
         let result = health::check(host.address().ip(), known.collect());
         return result.map_err(|unhealthy| Finding::fail(unhealthy.problem).with_fix(unhealthy.fix).into());
     };
     let read = |url| health::read(&mut store_client::connect(url, external.tls())?);
     let faults = in_parallel(&external.endpoints, |url| read(url).err().map(|error| format!("{url}: {error:#}")));
     let no_quorum = faults.iter().all(Option::is_some).then(|| "no etcd endpoint confirms a quorum".to_owned());
-    none_of(no_quorum.into_iter().chain(faults.into_iter().flatten()), "all external etcd endpoints are healthy")
+    fail_on_any(no_quorum.into_iter().chain(faults.into_iter().flatten()), "all external etcd endpoints are healthy")
 }
 
 /// Reads the store's alarms. Those of an external etcd are the same at every endpoint.
@@ -86,7 +87,7 @@ pub fn store_quota(host: &Host) -> anyhow::Result<String> {
 }
 
 pub fn servers(host: &Host) -> anyhow::Result<String> {
-    let known = Shared::known()?;
+    let known = ClusterState::cached()?;
     let is_listed = known.servers.get(host.name()) == Some(&host.address());
     ensure!(is_listed || !host.is_control_plane, UNLISTED);
     let check = |at: SocketAddr| {
@@ -97,15 +98,15 @@ pub fn servers(host: &Host) -> anyhow::Result<String> {
             ensure!(!lacks_store, "its store does not answer, which means that it is down or has no quorum");
             return Err(error);
         }
-        let theirs = Shared::fetch(&api)?;
-        ensure!(host.is_control_plane || !theirs.is_restored_since(&known), BEHIND);
-        ensure!(theirs.epoch == known.epoch, FOREIGN);
+        let theirs = ClusterState::fetch(&api)?;
+        ensure!(host.is_control_plane || !theirs.is_restored_since(&known), NOT_RESYNCED);
+        ensure!(theirs.epoch == known.epoch, OTHER_CLUSTER);
         Ok(())
     };
     let faults = in_parallel(&known.servers, |(name, at)| {
         check(*at).err().map(|error| format!("{name}: {}", one_line(&error.root_cause().to_string())))
     });
-    let result = none_of(faults.into_iter().flatten(), format!("{} ready", known.servers.len()));
+    let result = fail_on_any(faults.into_iter().flatten(), format!("{} ready", known.servers.len()));
     result.map_err(|error| match connection(host) {
         Ok(_) => error,
         Err(_) => Finding::fail(error.to_string()).with_fix(NONE_READY).into(),
@@ -115,7 +116,7 @@ pub fn servers(host: &Host) -> anyhow::Result<String> {
 /// Tests the ports of other hosts that this one needs, besides those of the API and of the store's clients.
 pub fn reach(host: &Host) -> anyhow::Result<String> {
     let mut all = Vec::new();
-    for (name, server) in Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name()) {
+    for (name, server) in ClusterState::cached()?.servers.into_iter().filter(|(name, _)| name != host.name()) {
         let has_metrics = host.is_control_plane && !host.cluster.metrics.is_off();
         let used = [(53, !host.cluster.dns.is_off()), (2380, host.has_store()), (4443, has_metrics)];
         all.extend(used.iter().filter(|(_, is)| *is).map(|(port, _)| (name.clone(), (server.ip(), *port).into())));
@@ -145,7 +146,7 @@ pub fn reach(host: &Host) -> anyhow::Result<String> {
     }
     let faults =
         closed.iter().map(|((name, fault, ip), ports)| format!("{name} {fault} at {ip}, port {}", ports.join(", ")));
-    none_of(faults, format!("{} ports on other nodes are reachable", all.len()))
+    fail_on_any(faults, format!("{} ports on other nodes are reachable", all.len()))
 }
 
 /// Returns the name and the kubelet's address of a node that is Ready.
@@ -162,9 +163,9 @@ pub fn clock(host: &Host) -> anyhow::Result<String> {
         let (before, theirs, after) = (Timestamp::now(), api.time().ok()?, Timestamp::now());
         Some((name, (theirs.as_second() - after.as_second()).max(before.as_second() - theirs.as_second()).max(0)))
     };
-    let skews = in_parallel(Shared::known()?.servers, skew).into_iter().flatten();
+    let skews = in_parallel(ClusterState::cached()?.servers, skew).into_iter().flatten();
     let (name, most) = skews.max_by_key(|(_, skew)| *skew).context(Finding::skip("no API server is reachable"))?;
-    none_of(
+    fail_on_any(
         (most > MAX_SKEW_SECONDS).then(|| format!("clock differs from {name} by {most} s")),
         format!("within {} s of the API servers", most + 1),
     )

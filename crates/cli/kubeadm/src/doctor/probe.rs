@@ -39,13 +39,11 @@ const MIN_START: Duration = Duration::from_secs(5);
 /// Where the probe pods run, and what they should reach.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The namespace of the pods.
     pub namespace: String,
     /// This host's node.
     pub node: String,
     /// This host's CRI endpoint.
     pub cri_socket: String,
-    /// The cluster's DNS domain.
     pub dns_domain: String,
     /// The cluster IP of the Service `kubernetes`.
     pub api_service: IpAddr,
@@ -131,14 +129,14 @@ impl Run {
     }
 
     /// Returns a client whose requests end at `deadline`.
-    fn until(&self, deadline: Instant) -> Api {
+    fn api_until(&self, deadline: Instant) -> Api {
         self.api.with_timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
     fn report(self) -> anyhow::Result<Report> {
         let started_by = self.end - CLEANUP - TRAFFIC;
         let image = runtime::sandbox_image(&self.settings.cri_socket)?;
-        let nodes = self.until(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
+        let nodes = self.api_until(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
         let chosen = pod::choose(&nodes, &self.settings.node);
         ensure!(!chosen.is_empty(), "no node is Ready");
         ensure!(Instant::now() + MIN_START < started_by, "too little time was left: raise --timeout");
@@ -179,7 +177,7 @@ impl Run {
     }
 
     fn webhooks(&self) -> Vec<Value> {
-        let api = self.until((self.end - LOOKUP).min(Instant::now() + TRAFFIC));
+        let api = self.api_until((self.end - LOOKUP).min(Instant::now() + TRAFFIC));
         let list = |kind| api.list(&format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations"));
         in_parallel(["mutating", "validating"], list).into_iter().flatten().flatten().collect()
     }
@@ -190,7 +188,7 @@ impl Run {
         while probes.iter().any(is_starting) && Instant::now() < deadline {
             ensure!(!interrupt::is_requested(), "interrupted");
             std::thread::sleep(POLL);
-            let listed = self.until(deadline + TRAFFIC).list(&self.own_pods())?;
+            let listed = self.api_until(deadline + TRAFFIC).list(&self.own_pods())?;
             for probe in probes.iter_mut().filter(|probe| is_starting(probe)) {
                 match listed.iter().find(|pod| pod::name(pod) == pod::name(&probe.object)) {
                     Some(pod) => (probe.state, probe.object) = (pod::state(pod), pod.clone()),
@@ -223,7 +221,7 @@ impl Run {
         let others = Vec::from_iter(probes.iter().filter(|probe| probe.node != *node && probe.has_network()));
         let policies = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
         let send = || {
-            let policies = self.until(deadline).list(&policies).context("cannot list NetworkPolicies")?;
+            let policies = self.api_until(deadline).list(&policies).context("cannot list NetworkPolicies")?;
             let sandbox = Sandbox::find(cri_socket, &own.object, deadline.saturating_duration_since(Instant::now()))?;
             let server = dns::name_server(&sandbox.resolv_conf()?);
             let tests: [&(dyn Fn() -> Result<String, String> + Sync); 3] =
@@ -289,15 +287,15 @@ impl Run {
 
     /// Deletes this run's pods, and those that earlier runs could not. Warns if some of this run's may remain.
     fn clean_up(&self, has_pods: bool) -> Option<Finding> {
-        let api = self.until(self.end - LOOKUP);
-        let sweep = || {
+        let api = self.api_until(self.end - LOOKUP);
+        let delete_leftovers = || {
             let all = api.list(&self.path(&format!("pods?labelSelector={LABEL}")))?;
             let old = all.iter().filter(|pod| pod::is_leftover(pod, Timestamp::now())).take(pod::MAX_NODES);
-            let api = self.until(self.end - LOOKUP);
+            let api = self.api_until(self.end - LOOKUP);
             anyhow::Ok(in_parallel(old, |pod| api.delete(&self.path(&format!("pods/{}", pod::name(pod))))))
         };
         let deleted = std::thread::scope(|scope| {
-            scope.spawn(sweep);
+            scope.spawn(delete_leftovers);
             api.delete(&self.own_pods())
         });
         let error = deleted.err().filter(|_| has_pods)?;

@@ -13,7 +13,7 @@ use super::tcp::{self, Port};
 
 const PORT: u16 = 10256;
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// All are asked at once.
+/// Limits the threads, because all nodes are queried at once.
 const MAX_NODES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

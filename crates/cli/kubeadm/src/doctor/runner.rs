@@ -23,7 +23,6 @@ impl Check {
 /// Which findings are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Show {
-    /// Every finding.
     All,
     /// Failures and warnings.
     Problems,

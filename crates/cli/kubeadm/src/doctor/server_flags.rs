@@ -6,8 +6,8 @@ use host_setup::system::in_parallel;
 
 use super::REQUEST_TIMEOUT;
 use super::finding::Finding;
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
-use crate::shared::Shared;
 
 /// The flags that may depend on the host.
 const PER_HOST: [&str; 4] = ["advertise-address", "bind-address", "external-hostname", "secure-port"];
@@ -16,7 +16,7 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
         return Ok("skipped: not a control-plane node".to_owned());
     }
-    let servers = Shared::known()?.servers;
+    let servers = ClusterState::cached()?.servers;
     let pages = in_parallel(&servers, |(name, at)| {
         let page = host.api_at(*at).ok()?.with_timeout(REQUEST_TIMEOUT).get("/flagz").ok()?;
         Some((name.clone(), page.as_str()?.to_owned()))

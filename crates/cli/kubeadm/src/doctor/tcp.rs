@@ -10,7 +10,7 @@ use socket2::{Domain, Socket, Type};
 
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The answer of the host itself.
+/// The state of a port, as the host itself and not a firewall reports it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Port {
     Open,

@@ -28,7 +28,7 @@ fn is_running() -> bool {
 }
 
 /// Whether firewalld runs without our policies.
-pub fn is_closed() -> bool {
+pub fn is_blocking() -> bool {
     !path(INPUT).exists() && is_running()
 }
 

@@ -4,13 +4,12 @@ use anyhow::Context as _;
 use host_setup::files;
 use ipnet::IpNet;
 
-use super::rules::{Needs, Rule};
+use super::rules::{Rule, Traffic};
 use super::{firewalld, ufw};
 
 /// Exists while kubeadm manages firewall rules. Lists the node networks that the administrator gave, one on each line.
 const NETWORKS: &str = "/var/lib/kubeadm/firewall-networks";
 
-/// Parses a network of nodes.
 pub fn parse_network(text: &str) -> Result<IpNet, String> {
     match text.parse::<IpNet>() {
         Ok(network) if network.prefix_len() == 0 => {
@@ -22,21 +21,21 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
 }
 
 /// Lets the nodes in the `given` networks, or else in the node's own subnet, and the cluster's pods through.
-pub fn open(needs: &Needs, given: &[IpNet]) -> anyhow::Result<()> {
+pub fn open(traffic: &Traffic, given: &[IpNet]) -> anyhow::Result<()> {
     let text = String::from_iter(given.iter().map(|network| format!("{network}\n")));
     files::ensure(NETWORKS.as_ref(), &text, files::PRIVATE)?;
-    update(needs)
+    update(traffic)
 }
 
 /// Adapts the rules of [`open`] to a new configuration. Does nothing if that was never called.
-pub fn update(needs: &Needs) -> anyhow::Result<()> {
+pub fn update(traffic: &Traffic) -> anyhow::Result<()> {
     let Some(text) = files::read(NETWORKS.as_ref())? else { return Ok(()) };
     let given = text.split_whitespace().map(parse_network).collect::<Result<Vec<_>, _>>();
     let given = given.map_err(anyhow::Error::msg).with_context(|| format!("invalid network in {NETWORKS}"))?;
     let own = Vec::from_iter(crate::node_addresses::of_interfaces()?.into_iter().map(|(_, network)| network));
-    let nodes = needs.node_networks(&given, &own);
+    let nodes = traffic.node_networks(&given, &own);
     let shown = Vec::from_iter(nodes.iter().map(IpNet::to_string)).join(", ");
-    match &*set(&needs.rules(&nodes))?.join(" and ") {
+    match &*set(&traffic.rules(&nodes))?.join(" and ") {
         "" => println!("[firewall] neither ufw nor firewalld is installed"),
         names => println!("[firewall] {names}: accepting pods, and nodes in {shown}"),
     }
@@ -51,21 +50,21 @@ pub fn update(needs: &Needs) -> anyhow::Result<()> {
 
 /// Removes the rules of [`open`].
 pub fn close() -> anyhow::Result<()> {
-    if files::salvage(NETWORKS.as_ref())?.is_some() {
+    if files::read_lossy(NETWORKS.as_ref())?.is_some() {
         set(&[])?;
     }
     files::remove(NETWORKS)
 }
 
 /// Returns the names of the firewalls that are active without our rules.
-pub fn closed() -> Vec<&'static str> {
-    let all = [("ufw", ufw::is_closed()), ("firewalld", firewalld::is_closed())];
-    all.into_iter().filter_map(|(name, is_closed)| is_closed.then_some(name)).collect()
+pub fn blocking() -> Vec<&'static str> {
+    let all = [("ufw", ufw::is_blocking()), ("firewalld", firewalld::is_blocking())];
+    all.into_iter().filter_map(|(name, is_blocking)| is_blocking.then_some(name)).collect()
 }
 
 /// Warns if a firewall is active without our rules. That is no error, because its administrator may have written others.
-pub fn warn_if_closed() {
-    for name in closed() {
+pub fn warn_if_blocking() {
+    for name in blocking() {
         eprintln!(
             "warning: {name} is active, and its default rules block pods and other nodes: pass --open-firewall, or run \
              `kubeadm open-firewall` on an existing node"

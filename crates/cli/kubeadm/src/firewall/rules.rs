@@ -8,15 +8,13 @@ use ipnet::IpNet;
 /// A port on which the node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// A TCP port.
     Tcp(u16),
-    /// A UDP port.
     Udp(u16),
 }
 
 /// The addresses and ports that a node's firewall rules are derived from.
 #[derive(Clone, Debug, Default)]
-pub struct Needs {
+pub struct Traffic {
     /// The node's addresses, one for each IP family.
     pub addresses: Vec<IpAddr>,
     /// The cluster's pod subnets.
@@ -33,7 +31,7 @@ pub(super) enum Rule {
     Forward { from: IpNet, to: Option<IpNet> },
 }
 
-impl Needs {
+impl Traffic {
     /// NodePorts and host ports need no rule: their packets are translated and then forwarded, which firewalld accepts by
     /// itself, and kube-proxy and kube-podnet accept before ufw's policy applies.
     pub(super) fn rules(&self, nodes: &[IpNet]) -> Vec<Rule> {
@@ -80,8 +78,8 @@ pub(super) mod tests {
         text.split_whitespace().map(|network| network.parse().expect("a network")).collect()
     }
 
-    pub fn worker() -> Needs {
-        Needs {
+    pub fn worker() -> Traffic {
+        Traffic {
             addresses: vec![[192, 0, 2, 5].into()],
             pods: networks("10.244.0.0/16"),
             from_nodes: vec![Port::Udp(4789)],
@@ -91,10 +89,10 @@ pub(super) mod tests {
 
     #[test]
     fn the_nodes_subnet_is_the_default_for_each_family() {
-        let (mut needs, own) = (worker(), networks("172.17.0.1/16 192.0.2.5/24 2001:db8::5/64"));
-        assert_eq!(needs.node_networks(&[], &own), networks("192.0.2.0/24"));
-        assert_eq!(needs.node_networks(&[], &[]), networks("192.0.2.5/32"));
-        needs.addresses.push(own[2].addr());
-        assert_eq!(needs.node_networks(&networks("10.0.0.0/16"), &own), networks("10.0.0.0/16 2001:db8::/64"));
+        let (mut traffic, own) = (worker(), networks("172.17.0.1/16 192.0.2.5/24 2001:db8::5/64"));
+        assert_eq!(traffic.node_networks(&[], &own), networks("192.0.2.0/24"));
+        assert_eq!(traffic.node_networks(&[], &[]), networks("192.0.2.5/32"));
+        traffic.addresses.push(own[2].addr());
+        assert_eq!(traffic.node_networks(&networks("10.0.0.0/16"), &own), networks("10.0.0.0/16 2001:db8::/64"));
     }
 }

@@ -16,7 +16,7 @@ pub fn is_installed() -> bool {
 }
 
 /// Whether ufw is enabled and has none of our rules.
-pub fn is_closed() -> bool {
+pub fn is_blocking() -> bool {
     ufw(&["status"]).is_ok_and(|status| status.contains("Status: active") && !status.contains(&format!("# {COMMENT}")))
 }
 

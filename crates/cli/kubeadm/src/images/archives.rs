@@ -46,7 +46,7 @@ pub fn pin(name: &str, owner: &Path) -> anyhow::Result<()> {
 
 fn update_pins(file: &Path, owner: &Path, change: impl FnOnce(&mut BTreeSet<String>)) -> anyhow::Result<()> {
     // A damaged file is rebuilt, because every import reads all archives.
-    let mut pins: Pins = files::salvage(file)?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let mut pins: Pins = files::read_lossy(file)?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     change(pins.entry(std::path::absolute(owner)?).or_default());
     files::ensure(file, &format!("{}\n", serde_json::to_string_pretty(&pins)?), files::PRIVATE).map(drop)
 }

@@ -4,13 +4,13 @@ use apiserver_storage::store::lease_location::SUPPORT_ANNOTATION;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::side::Side;
+use super::store::LeaseStore;
 
 /// Coxswain's API servers renew their identity Leases every minute.
 const IDENTITY_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
 
 /// Describes one such server. Identity Leases show those that have another `--endpoint-reconciler-type`.
-pub async fn find(source: &Side, target: &Side) -> anyhow::Result<Option<String>> {
+pub async fn find(source: &LeaseStore, target: &LeaseStore) -> anyhow::Result<Option<String>> {
     let main = if source.state.is_main { source } else { target };
     let endpoints = main.objects("masterleases/").await?;
     if let Some((key, _)) = endpoints.iter().find(|(_, lease)| support(lease).is_null()) {

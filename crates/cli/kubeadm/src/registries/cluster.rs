@@ -64,7 +64,7 @@ pub(super) fn is_done(status: &str) -> bool {
 
 /// Applies the cluster's settings, if it has any, on a host that has not started its kubelet yet.
 pub fn apply_before_start(host: &Host, timeout: Duration) -> anyhow::Result<()> {
-    let Some(secret) = system::until(timeout, || fetch(&host.api()?))? else { return Ok(()) };
+    let Some(secret) = system::retry(timeout, || fetch(&host.api()?))? else { return Ok(()) };
     println!("[registries] {}", node::apply(&host.local.node_registration.cri_socket, &settings(&secret)?)?);
     Ok(())
 }
@@ -75,7 +75,7 @@ pub(super) fn sync(api: &Api, name: &str, socket: &str) -> anyhow::Result<()> {
     let applied = settings(&secret).and_then(|settings| node::apply(socket, &settings));
     let result = applied.as_ref().map_or_else(|error| format!("{FAILED}{error:#}"), Clone::clone);
     let patch = json!({"metadata": {"annotations": {ANNOTATION: format!("{} {result}", version(&secret))}}});
-    let reported = system::until(REGISTRATION, || api.merge(&format!("/api/v1/nodes/{name}"), &patch));
+    let reported = system::retry(REGISTRATION, || api.merge(&format!("/api/v1/nodes/{name}"), &patch));
     println!("{}", applied?);
     reported.map(drop)
 }

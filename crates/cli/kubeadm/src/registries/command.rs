@@ -12,7 +12,6 @@ use super::cluster::{self, SECRET};
 use super::settings::Settings;
 use crate::config::Host;
 
-/// The subcommands of `kubeadm registries`.
 #[derive(Debug, Subcommand)]
 pub enum Registries {
     /// Replace the registry settings of all nodes; changed credentials restart containerd, but no container

@@ -26,7 +26,7 @@ const CONFIG: &str = "/etc/containerd/config.toml";
 /// A copy for validation. It is next to the real file, because imports are relative to its directory, and it does not
 /// end in `.toml`, which their patterns usually match.
 const TRIAL_CONFIG: &str = "/etc/containerd/config.toml.kubeadm-trial";
-const USUAL_HOSTS_DIR: &str = "/etc/containerd/certs.d";
+const DEFAULT_HOSTS_DIR: &str = "/etc/containerd/certs.d";
 /// Holds only kubeadm's files. It is created first and removed last, so it exists while any setting is applied.
 const OWN_DIR: &str = "/etc/containerd/kubeadm-registries";
 const RECORD: &str = "/etc/containerd/kubeadm-registries/record.json";
@@ -64,7 +64,7 @@ pub(super) fn apply(socket: &str, settings: &Settings) -> anyhow::Result<String>
     if settings.is_empty() {
         return undo(socket).map(|()| "applied".to_owned());
     }
-    let runtime = system::until(RESTART_DEADLINE, || runtime::version(socket))?;
+    let runtime = system::retry(RESTART_DEADLINE, || runtime::version(socket))?;
     if !runtime.starts_with("containerd ") {
         return Ok(format!("not applied: only containerd is supported, so configure {runtime} yourself"));
     }
@@ -119,7 +119,7 @@ fn undo(socket: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     let record =
-        Record::load().unwrap_or_else(|| Record { hosts_dir: USUAL_HOSTS_DIR.into(), config_mode: config_mode() });
+        Record::load().unwrap_or_else(|| Record { hosts_dir: DEFAULT_HOSTS_DIR.into(), config_mode: config_mode() });
     sync_hosts_dir(&record.hosts_dir, &BTreeMap::new())?;
     files::remove(TLS_DIR)?;
     let current = files::read(CONFIG.as_ref())?.unwrap_or_default();
@@ -158,7 +158,7 @@ fn plan_config(current: &str, settings: &Settings) -> anyhow::Result<(String, Pa
     );
     let config_path = before["config_path"].as_str().unwrap_or_default();
     let mut dirs = config_path.split(':');
-    let dir = dirs.next().filter(|first| !first.is_empty()).unwrap_or(USUAL_HOSTS_DIR);
+    let dir = dirs.next().filter(|first| !first.is_empty()).unwrap_or(DEFAULT_HOSTS_DIR);
     ensure!(dir.starts_with('/'), "make its config_path an absolute path");
     // containerd 2.2 has a list as its default, but its transfer service reads the list as one path.
     let new_path = (dir != config_path && dirs.all(files::is_empty)).then_some(dir);
@@ -203,7 +203,7 @@ fn restart_if_pending(socket: &str) -> anyhow::Result<()> {
     }
     system::reset_start_limit(&["containerd"]);
     system::systemctl("restart", &["containerd"])?;
-    system::until(RESTART_DEADLINE, || runtime::version(socket))?;
+    system::retry(RESTART_DEADLINE, || runtime::version(socket))?;
     files::remove(RESTART_PENDING)
 }
 

@@ -14,7 +14,8 @@
 pub struct Links {
     pub current: String,
     pub previous: Option<String>,
-    pub left: Option<String>,
+    /// The symlink `left`: the release that an unfinished upgrade or rollback started from.
+    pub origin: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub enum State {
 pub enum Action {
     /// Deletes the configuration change that was recorded when the host last moved to this release.
     ForgetConfigChange(String),
-    SetLeft(String),
+    SetOrigin(String),
     SetPrevious(Option<String>),
     /// Points `current` at the release, and then restarts the daemons one at a time.
     Switch(Side),
@@ -45,9 +46,9 @@ pub enum Action {
     Retire,
     /// Reverts the cluster configuration, if this host uploaded it when it moved to `From`.
     RevertConfig,
-    RemoveLeft,
+    RemoveOrigin,
     /// Renames `left` to `previous`. In two steps, a crash between them would look like an upgrade.
-    RenameLeftToPrevious,
+    RenameOriginToPrevious,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,11 +71,11 @@ pub struct Transition {
 
 impl State {
     /// `stale` is a release other than the current one that a daemon runs, and whether it is installed.
-    pub fn of(Links { current, previous, left }: Links, stale: Option<(String, bool)>) -> Self {
+    pub fn of(Links { current, previous, origin }: Links, stale: Option<(String, bool)>) -> Self {
         // `previous` equals `current` in the middle of a transition, and then names no release to return to.
         let is_returning = previous.as_ref() == Some(&current);
         let previous = previous.filter(|_| !is_returning);
-        match (left.filter(|left| *left != current), stale) {
+        match (origin.filter(|origin| *origin != current), stale) {
             (Some(from), _) if is_returning => Self::RollingBack { from, to: current },
             (Some(from), _) => Self::Upgrading { from, to: current },
             (None, Some((running, is_installed))) => Self::Stale { current, previous, running, is_installed },
@@ -105,20 +106,20 @@ impl State {
             Self::Settled { current, previous } | Self::Stale { current, previous, .. } => (current, previous.as_ref()),
             Self::Upgrading { from: working, .. } | Self::RollingBack { to: working, .. } => (working, None),
         };
-        let (mut switch, mut undo) = (vec![Action::SetLeft(from.clone())], Vec::new());
+        let (mut switch, mut undo) = (vec![Action::SetOrigin(from.clone())], Vec::new());
         if from != to {
             switch.extend(self.interrupted().is_none().then(|| Action::ForgetConfigChange(to.to_owned())));
             switch.push(Action::SetPrevious(Some(from.clone())));
             undo = vec![
-                Action::SetLeft(to.to_owned()),
+                Action::SetOrigin(to.to_owned()),
                 Action::Switch(Side::From),
                 Action::StopEncrypting,
-                Action::RemoveLeft,
+                Action::RemoveOrigin,
                 Action::SetPrevious(previous.filter(|previous| *previous != from).cloned()),
             ];
         }
         switch.push(Action::Switch(Side::To));
-        let commit = vec![Action::Retire, Action::RemoveLeft];
+        let commit = vec![Action::Retire, Action::RemoveOrigin];
         Transition { from: from.clone(), to: to.to_owned(), switch, commit, undo }
     }
 
@@ -133,8 +134,8 @@ impl State {
             Self::RollingBack { from, to } => (from, to),
         };
         let mut switch = Vec::from_iter(self.interrupted().is_none().then(|| Action::ForgetConfigChange(to.clone())));
-        switch.extend([Action::SetLeft(from.clone()), Action::Switch(Side::To)]);
-        let commit = vec![Action::Retire, Action::RevertConfig, Action::RenameLeftToPrevious];
+        switch.extend([Action::SetOrigin(from.clone()), Action::Switch(Side::To)]);
+        let commit = vec![Action::Retire, Action::RevertConfig, Action::RenameOriginToPrevious];
         Some(Transition { from: from.clone(), to: to.clone(), switch, commit, undo: Vec::new() })
     }
 }
@@ -151,7 +152,7 @@ mod tests {
     }
 
     fn settled(current: &str, previous: Option<&str>) -> Host {
-        let links = Links { current: current.into(), previous: previous.map(Into::into), left: None };
+        let links = Links { current: current.into(), previous: previous.map(Into::into), origin: None };
         Host { links, daemons: [current.into(), current.into()] }
     }
 
@@ -166,10 +167,10 @@ mod tests {
             let (mut host, mut all) = (self.clone(), Vec::new());
             for action in transition.switch.iter().chain(if fails { &transition.undo } else { &transition.commit }) {
                 match action.clone() {
-                    Action::SetLeft(release) => host.links.left = Some(release),
+                    Action::SetOrigin(release) => host.links.origin = Some(release),
                     Action::SetPrevious(release) => host.links.previous = release,
-                    Action::RemoveLeft => host.links.left = None,
-                    Action::RenameLeftToPrevious => host.links.previous = host.links.left.take(),
+                    Action::RemoveOrigin => host.links.origin = None,
+                    Action::RenameOriginToPrevious => host.links.previous = host.links.origin.take(),
                     Action::Switch(side) => {
                         let release = if side == Side::To { &transition.to } else { &transition.from };
                         host.links.current.clone_from(release);

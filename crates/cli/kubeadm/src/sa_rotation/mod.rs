@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 
 pub use self::state::Stage;
 use self::state::{ORDER, Rotation, key_id};
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
-use crate::sealed::{self, Files};
-use crate::shared::Shared;
-use crate::{paths, rotation, token};
+use crate::shared_keys::{self, Files};
+use crate::{ca_rotation, paths, token};
 
 pub const SECRET: &str = "kubeadm-sa";
 const STATE: &str = "rotation.json";
@@ -38,7 +38,7 @@ fn encryption_key() -> anyhow::Result<String> {
 /// Returns the rotation in progress, and the resourceVersion of its Secret.
 fn published(api: &Api) -> anyhow::Result<Option<(Rotation, Value)>> {
     let Some(secret) = api.find(&format!("{SECRETS}/{SECRET}"))? else { return Ok(None) };
-    let text = sealed::open(&secret, &encryption_key()?)?.remove(STATE).unwrap_or_default();
+    let text = shared_keys::decrypt(&secret, &encryption_key()?)?.remove(STATE).unwrap_or_default();
     let rotation = serde_json::from_str(&text).with_context(|| format!("invalid Secret kube-system/{SECRET}"))?;
     Ok(Some((rotation, secret["metadata"]["resourceVersion"].clone())))
 }
@@ -46,7 +46,7 @@ fn published(api: &Api) -> anyhow::Result<Option<(Rotation, Value)>> {
 /// Fails if another command has published since `version`. Returns the new resourceVersion.
 fn publish(api: &Api, rotation: &Rotation, version: Option<Value>) -> anyhow::Result<Value> {
     let state = Files::from([(STATE.to_owned(), json!(rotation).to_string())]);
-    let mut secret = sealed::secret(SECRET, &state, &encryption_key()?);
+    let mut secret = shared_keys::encrypt(SECRET, &state, &encryption_key()?);
     let written = match version {
         Some(version) => {
             secret["metadata"]["resourceVersion"] = version;
@@ -58,7 +58,7 @@ fn publish(api: &Api, rotation: &Rotation, version: Option<Value>) -> anyhow::Re
 }
 
 /// Applies the published stage on this control-plane node. Called by `kube-certs`.
-pub fn follow(api: &Api, host: &Host) -> anyhow::Result<()> {
+pub fn apply_stage(api: &Api, host: &Host) -> anyhow::Result<()> {
     let Some((rotation, _)) = published(api)? else { return Ok(()) };
     files::ensure(&paths::etc(PUBLIC), &rotation.public_keys()?, files::PUBLIC)?;
     files::ensure(&paths::etc(KEY), rotation.signing_key(), files::PRIVATE)?;
@@ -66,7 +66,7 @@ pub fn follow(api: &Api, host: &Host) -> anyhow::Result<()> {
     if api.get(&node)?["metadata"]["annotations"][APPLIED] == *fingerprint {
         return Ok(());
     }
-    system::until(TIMEOUT / 12, || is_loaded(host, host.address(), &rotation))?;
+    system::retry(TIMEOUT / 12, || is_loaded(host, host.address(), &rotation))?;
     if rotation.stage != Stage::Trust {
         // It reads the key only at startup, and its controllers hold tokens.
         system::reset_start_limit(&["kube-controller-manager"]);
@@ -97,7 +97,7 @@ fn is_loaded(host: &Host, server: SocketAddr, rotation: &Rotation) -> anyhow::Re
 
 fn all_applied(host: &Host, rotation: &Rotation) -> anyhow::Result<()> {
     let (api, fingerprint) = (host.api()?, rotation.fingerprint()?);
-    for (name, server) in Shared::fetch(&api)?.servers {
+    for (name, server) in ClusterState::fetch(&api)?.servers {
         ensure!(
             api.get(&format!("/api/v1/nodes/{name}"))?["metadata"]["annotations"][APPLIED] == *fingerprint,
             "{name} has not applied the current ServiceAccount keys: upgrade it, check `journalctl -u kube-certs` \
@@ -109,7 +109,7 @@ fn all_applied(host: &Host, rotation: &Rotation) -> anyhow::Result<()> {
 }
 
 /// Fails while control-plane nodes may have different keys.
-pub fn check_settled(host: &Host) -> anyhow::Result<()> {
+pub fn check_all_applied(host: &Host) -> anyhow::Result<()> {
     published(&host.api()?)?.map_or(Ok(()), |(rotation, _)| all_applied(host, &rotation))
 }
 
@@ -158,7 +158,7 @@ pub fn run(host: &Host, stage: Stage, force: bool, dry_run: bool) -> anyhow::Res
     if let Some(before) = before.filter(|before| before.stage != stage) {
         all_applied(host, &before)?;
         match stage {
-            Stage::Sign => rotation::forget_finished(&api, host, dry_run)?,
+            Stage::Sign => ca_rotation::forget_finished(&api, host, dry_run)?,
             Stage::Finish if !force => check_old_key_is_unused(&api, &before)?,
             _ => {}
         }
@@ -172,7 +172,7 @@ pub fn run(host: &Host, stage: Stage, force: bool, dry_run: bool) -> anyhow::Res
     api.delete(&uploaded)?;
     let version = publish(&api, &after, version)?;
     println!("[rotate-sa] waiting for all control-plane nodes");
-    system::until(TIMEOUT, || all_applied(host, &after))?;
+    system::retry(TIMEOUT, || all_applied(host, &after))?;
     match stage {
         Stage::Trust => println!("[rotate-sa] both keys are accepted; next, run `kubeadm certs rotate-sa sign`"),
         Stage::Sign => {

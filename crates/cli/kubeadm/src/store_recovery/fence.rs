@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use etcd_client::{Client, DeleteOptions, GetOptions};
-use host_setup::store_client::within;
+use host_setup::store_client::blocking;
 use host_setup::system::{RUNTIME, in_parallel};
 use jiff::{SignedDuration, Timestamp};
 
@@ -33,20 +33,20 @@ const MIN_DOWNTIME: SignedDuration = SignedDuration::from_secs(5);
 const MAX_DOWNTIMES: usize = 64;
 
 /// The values of the keys below a prefix, by the time in their name.
-type Dated = BTreeMap<Timestamp, String>;
+type ValuesByTime = BTreeMap<Timestamp, String>;
 
 pub(crate) fn key(epoch: &str) -> String {
     format!("{EPOCHS}{epoch}")
 }
 
-fn briefly<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
+fn with_short_timeout<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
     let request = Box::pin(request);
     RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, request).await }).ok()?.ok()
 }
 
-/// Needs no quorum.
-fn read(client: &mut Client, prefix: &str) -> Option<Dated> {
-    let found = briefly(client.get(prefix, Some(GetOptions::new().with_prefix().with_serializable())))?;
+/// Reads the keys below a prefix. This needs no quorum.
+fn read(client: &mut Client, prefix: &str) -> Option<ValuesByTime> {
+    let found = with_short_timeout(client.get(prefix, Some(GetOptions::new().with_prefix().with_serializable())))?;
     let parse = |one: &etcd_client::KeyValue| {
         Some((one.key_str().ok()?.strip_prefix(prefix)?.parse().ok()?, one.value_str().ok()?.to_owned()))
     };
@@ -54,20 +54,20 @@ fn read(client: &mut Client, prefix: &str) -> Option<Dated> {
 }
 
 fn members(client: &mut Client) -> Option<Vec<IpAddr>> {
-    Some(briefly(client.member_list())?.members().iter().filter_map(members::address).collect())
+    Some(with_short_timeout(client.member_list())?.members().iter().filter_map(members::address).collect())
 }
 
 /// Makes the restored store at `own` fence the members of the backup's `epoch`, and of any later one up to `now`.
 pub fn record_restore(own: IpAddr, epoch: &str, old: &[IpAddr], now: Timestamp) -> anyhow::Result<()> {
     let (mut client, old) = (members::connect(own)?, Vec::from_iter(old.iter().map(IpAddr::to_string)));
     // Members of release edc004fe ask only for the key of their own epoch.
-    within(client.put(key(epoch), "see kubeadm restore", None))?;
-    within(client.put(key(&now.to_string()), old.join(" "), None)).map(drop)
+    blocking(client.put(key(epoch), "see kubeadm restore", None))?;
+    blocking(client.put(key(&now.to_string()), old.join(" "), None)).map(drop)
 }
 
-/// Makes the store at `own` fence nobody, whatever keys its backup had.
+/// Deletes the fencing keys that the store at `own` has from its backup.
 pub fn clear(own: IpAddr) -> anyhow::Result<()> {
-    within(members::connect(own)?.delete(EPOCHS, Some(DeleteOptions::new().with_prefix()))).map(drop)
+    blocking(members::connect(own)?.delete(EPOCHS, Some(DeleteOptions::new().with_prefix()))).map(drop)
 }
 
 /// Sends the notices of the store at `own` every `period`. Returns when each old member has one or has joined again.
@@ -82,7 +82,7 @@ pub fn send_notices(own: IpAddr, period: Duration) {
                 return;
             }
             let send = |(time, ip): (Timestamp, IpAddr)| {
-                briefly(members::connect(ip).ok()?.put(format!("{NOTICES}{time}"), own.to_string(), None))?;
+                with_short_timeout(members::connect(ip).ok()?.put(format!("{NOTICES}{time}"), own.to_string(), None))?;
                 Some((time, ip))
             };
             delivered.extend(in_parallel(due, send).into_iter().flatten());
@@ -91,7 +91,7 @@ pub fn send_notices(own: IpAddr, period: Duration) {
     }
 }
 
-fn notices_due(epochs: &Dated, members: &[IpAddr], now: Timestamp) -> BTreeSet<(Timestamp, IpAddr)> {
+fn notices_due(epochs: &ValuesByTime, members: &[IpAddr], now: Timestamp) -> BTreeSet<(Timestamp, IpAddr)> {
     let recent = epochs.iter().filter(|(time, _)| now.duration_since(**time) < NOTICE_PERIOD);
     let old = recent.flat_map(|(time, old)| old.split(' ').filter_map(|ip| Some((*time, ip.parse().ok()?))));
     old.filter(|(_, ip)| !members.contains(ip)).collect()
@@ -126,7 +126,7 @@ impl Peers {
 }
 
 /// A key also covers earlier epochs, since a backup may be older than the last restore or recovery.
-fn supersedes(epochs: &Dated, own: Timestamp) -> bool {
+fn supersedes(epochs: &ValuesByTime, own: Timestamp) -> bool {
     epochs.range(own..).next().is_some()
 }
 
@@ -139,7 +139,7 @@ impl OwnMember {
     pub fn has_quorum(&mut self, own: IpAddr) -> bool {
         let connect = || quorum::accepts((own, members::CLIENT_PORT).into()).then(|| members::connect(own).ok())?;
         let client = self.0.take().or_else(connect);
-        self.0 = client.and_then(|mut client| briefly(client.get(NOTICES, None)).map(|_| client));
+        self.0 = client.and_then(|mut client| with_short_timeout(client.get(NOTICES, None)).map(|_| client));
         self.0.is_some()
     }
 
@@ -184,7 +184,8 @@ impl std::fmt::Display for Downtimes {
     }
 }
 
-/// A member of the new store still has the old epoch while admission defers the update of `kubeadm-config`.
+/// Whether the new store lacks the member at `own`. The epoch alone does not tell: a member of the new store keeps the
+/// old one while admission defers the update of `kubeadm-config`.
 fn excludes(successor: Option<&[IpAddr]>, own: IpAddr) -> bool {
     successor.is_some_and(|members| !members.contains(&own))
 }
@@ -207,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_restore_supersedes_every_earlier_epoch() {
-        let epochs = Dated::from([(at(10), "see kubeadm restore".to_owned()), (at(30), String::new())]);
+        let epochs = ValuesByTime::from([(at(10), "see kubeadm restore".to_owned()), (at(30), String::new())]);
         assert_eq!([10, 20, 31].map(|epoch| supersedes(&epochs, at(epoch))), [true, true, false]);
     }
 
@@ -230,7 +231,8 @@ mod tests {
     #[test]
     fn notices_go_to_old_members_that_have_not_joined_again() {
         let [joined, off] = [1_u8, 2].map(|last| IpAddr::from([192, 0, 2, last]));
-        let epochs = Dated::from([(at(10), "see kubeadm restore".to_owned()), (at(30), format!("{joined} {off}"))]);
+        let epochs =
+            ValuesByTime::from([(at(10), "see kubeadm restore".to_owned()), (at(30), format!("{joined} {off}"))]);
         assert_eq!(notices_due(&epochs, &[joined], at(40)), [(at(30), off)].into());
         assert_eq!(notices_due(&epochs, &[joined], at(30) + NOTICE_PERIOD), [].into());
     }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmType, Client};
-use host_setup::store_client::timed;
+use host_setup::store_client::with_timeout;
 use host_setup::system::{RUNTIME, in_parallel};
 
 use super::quorum::Members;
@@ -15,7 +15,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The message for a member of a different store.
-pub const FOREIGN: &str = "belongs to a different cluster, possibly after a restore: run `kubeadm reset` on the \
+pub const OTHER_CLUSTER: &str = "belongs to a different cluster, possibly after a restore: run `kubeadm reset` on the \
     control-plane nodes of the obsolete cluster";
 
 /// A store in which some member does not work.
@@ -44,19 +44,19 @@ struct Member {
     state: State,
 }
 
-fn briefly<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
-    let answer = RUNTIME.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, timed(request)).await });
+fn with_short_timeout<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
+    let answer = RUNTIME.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, with_timeout(request)).await });
     answer.unwrap_or_else(|_| anyhow::bail!("a read got no answer in {REQUEST_TIMEOUT:?}"))
 }
 
 /// Makes a read that needs a quorum, and returns the ID of the store.
 pub fn read(client: &mut Client) -> anyhow::Result<u64> {
-    Ok(briefly(client.get("health", None))?.header().map_or(0, etcd_client::ResponseHeader::cluster_id))
+    Ok(with_short_timeout(client.get("health", None))?.header().map_or(0, etcd_client::ResponseHeader::cluster_id))
 }
 
 /// Returns the names of the alarms that the store has raised.
 pub fn alarms(client: &mut Client) -> anyhow::Result<Vec<&'static str>> {
-    let raised = briefly(client.alarm(AlarmAction::Get, AlarmType::None, None))?;
+    let raised = with_short_timeout(client.alarm(AlarmAction::Get, AlarmType::None, None))?;
     Ok(raised.alarms().iter().map(|one| one.alarm().as_str_name()).collect())
 }
 
@@ -72,7 +72,7 @@ fn state(ip: IpAddr) -> State {
 /// Tests every member that the one at `own` lists. If it does not answer, tests the `known` members instead.
 pub fn check(own: IpAddr, mut known: Members) -> Result<String, Unhealthy> {
     known.entry(own).or_insert_with(|| "this node".to_owned());
-    let all = match members::connect(own).and_then(|mut client| briefly(client.member_list())) {
+    let all = match members::connect(own).and_then(|mut client| with_short_timeout(client.member_list())) {
         Ok(listed) => Vec::from_iter(listed.members().iter().map(|one| {
             let name = Some(one.name().to_owned()).filter(|name| !name.is_empty());
             let name = name.unwrap_or_else(|| format!("unstarted member at {}", one.peer_urls().concat()));
@@ -80,18 +80,20 @@ pub fn check(own: IpAddr, mut known: Members) -> Result<String, Unhealthy> {
         })),
         Err(_) => Vec::from_iter(known.into_iter().map(|(ip, name)| (Some(ip), name, true))),
     };
-    judge(&in_parallel(all, |(ip, name, is_voter)| {
+    evaluate(&in_parallel(all, |(ip, name, is_voter)| {
         let state = ip.map_or(State::Unreachable, state);
         Member { name, is_own: ip == Some(own), is_voter, state }
     }))
 }
 
-fn judge(members: &[Member]) -> Result<String, Unhealthy> {
+fn evaluate(members: &[Member]) -> Result<String, Unhealthy> {
     let own = members.iter().find(|member| member.is_own).map_or(&State::Unreachable, |member| &member.state);
     let fault = |member: &Member| match (&member.state, own) {
         (State::Unreachable, _) => Some(format!("{}: unreachable", member.name)),
         (State::Failing(error), _) => Some(format!("{}: {error}", member.name)),
-        (State::Healthy(theirs), State::Healthy(ours)) if theirs != ours => Some(format!("{}: {FOREIGN}", member.name)),
+        (State::Healthy(theirs), State::Healthy(ours)) if theirs != ours => {
+            Some(format!("{}: {OTHER_CLUSTER}", member.name))
+        }
         (State::Healthy(_), _) => None,
     };
     let faults = Vec::from_iter(members.iter().filter_map(fault)).join("; ");
@@ -142,7 +144,7 @@ mod tests {
                 _ => State::Unreachable,
             },
         };
-        judge(&Vec::from_iter(states.chars().enumerate().map(member)))
+        evaluate(&Vec::from_iter(states.chars().enumerate().map(member)))
     }
 
     #[test]

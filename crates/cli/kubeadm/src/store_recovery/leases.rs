@@ -5,7 +5,7 @@
 use anyhow::{Context as _, bail, ensure};
 use apiserver_storage::store::lease_location::{self, Marker};
 use etcd_client::{Client, Compare, CompareOp, GetOptions, Txn, TxnOp};
-use host_setup::store_client::{self, TlsFiles, within};
+use host_setup::store_client::{self, TlsFiles, blocking};
 
 /// An empty store at the URLs of the lost one.
 pub struct Replacement {
@@ -27,10 +27,10 @@ impl Replacement {
             .context("the Lease store does not answer: start it or, if its data is lost, an empty one at its URLs")?;
         let found = store_client::value(&mut client, &lease_location::key(prefix))?;
         let mut is_empty = true;
-        // The first also covers the marker, and the claim of an unfinished move.
+        // The prefix `leases` also covers the marker, and the claim of an unfinished move.
         for start in ["leases", "namespaces/"] {
             let options = GetOptions::new().with_prefix().with_count_only();
-            is_empty &= within(client.get(format!("{prefix}/{start}"), Some(options)))?.count() == 0;
+            is_empty &= blocking(client.get(format!("{prefix}/{start}"), Some(options)))?.count() == 0;
         }
         let marker = marker_to_write(in_main, found.as_deref().and_then(Marker::parse), is_empty)?;
         Ok(marker.map(|marker| Self { client, prefix: prefix.to_owned(), marker }))
@@ -40,7 +40,7 @@ impl Replacement {
     pub fn activate(mut self) -> anyhow::Result<()> {
         let is_empty = Compare::mod_revision(format!("{}/leases", self.prefix), CompareOp::Equal, 0).with_prefix();
         let put = TxnOp::put(lease_location::key(&self.prefix), self.marker.to_string(), None);
-        let response = within(self.client.txn(Txn::new().when([is_empty]).and_then([put])))?;
+        let response = blocking(self.client.txn(Txn::new().when([is_empty]).and_then([put])))?;
         ensure!(response.succeeded(), "the Lease store is no longer empty: run this command again");
         Ok(())
     }

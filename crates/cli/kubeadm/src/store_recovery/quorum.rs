@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use host_setup::store_client::{self, within};
+use host_setup::store_client::{self, blocking};
 use host_setup::system::in_parallel;
 
 use crate::members::{self, CLIENT_PORT, PEER_PORT};
@@ -34,7 +34,7 @@ impl State {
         }
         let ask = || {
             let mut client = members::connect(ip)?;
-            let index = within(client.status())?.raft_index();
+            let index = blocking(client.status())?.raft_index();
             anyhow::Ok(store_client::check_quorum(&mut client).map_or(Self::NoQuorum(Some(index)), |()| Self::Healthy))
         };
         ask().unwrap_or(Self::NoQuorum(None))
@@ -58,7 +58,7 @@ fn is_running(ip: IpAddr) -> bool {
 }
 
 /// Whether too few of these members run to form a quorum. This needs no certificates, which may be damaged.
-pub fn is_out_of_reach(members: impl IntoIterator<Item = IpAddr>) -> bool {
+pub fn is_quorum_unreachable(members: impl IntoIterator<Item = IpAddr>) -> bool {
     is_minority(&in_parallel(members, is_running))
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use anyhow::{Context as _, bail, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, GetOptions};
-use host_setup::store_client::{self, within};
+use host_setup::store_client::{self, blocking};
 use host_setup::system::in_parallel;
 
 use crate::members;
@@ -25,16 +25,16 @@ struct Usage {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Room {
+enum FreeSpace {
     Enough,
-    /// Writes fit for a while, which lets deletions that need them finish.
+    /// The store is nearly full, but accepts the writes that deletions need.
     Little,
     None,
 }
 
 impl Usage {
     fn of(client: &mut Client) -> anyhow::Result<Self> {
-        Ok(Self::in_status(&within(client.status())?))
+        Ok(Self::in_status(&blocking(client.status())?))
     }
 
     fn in_status(status: &etcd_client::StatusResponse) -> Self {
@@ -47,11 +47,11 @@ impl Usage {
         i128::from(self.used) * 100 / i128::from(self.quota)
     }
 
-    fn room(self) -> Room {
+    fn room(self) -> FreeSpace {
         match self.percent() {
-            ..NEARLY_FULL_PERCENT => Room::Enough,
-            NEARLY_FULL_PERCENT..100 => Room::Little,
-            _ => Room::None,
+            ..NEARLY_FULL_PERCENT => FreeSpace::Enough,
+            NEARLY_FULL_PERCENT..100 => FreeSpace::Little,
+            _ => FreeSpace::None,
         }
     }
 }
@@ -68,7 +68,7 @@ fn mebibytes(bytes: f64) -> String {
 
 /// Describes the usage of the member at `own`. Fails if the NOSPACE alarm is raised.
 pub fn check(own: IpAddr) -> anyhow::Result<String> {
-    let Ok(status) = members::connect(own).and_then(|mut client| within(client.status())) else {
+    let Ok(status) = members::connect(own).and_then(|mut client| blocking(client.status())) else {
         return Ok("skipped: the store does not answer".to_owned());
     };
     let (usage, is_raised) = (Usage::in_status(&status), status.errors().concat().contains("NOSPACE"));
@@ -84,7 +84,6 @@ pub struct Store {
 }
 
 impl Store {
-    /// Connects to the member at `own`.
     pub fn connect(own: IpAddr) -> anyhow::Result<Self> {
         let mut client = members::connect(own)?;
         store_client::check_quorum(&mut client).context("the store has no quorum, or does not run on this node")?;
@@ -100,7 +99,6 @@ impl Store {
         Ok(Usage { quota: self.quota, ..Usage::of(&mut self.client)? })
     }
 
-    /// Describes how full the store is.
     pub fn describe(&mut self) -> anyhow::Result<String> {
         Ok(self.usage()?.to_string())
     }
@@ -108,18 +106,18 @@ impl Store {
     /// Discards every revision but the current one, and clears the alarm if writes fit again. Fails with a list of
     /// the largest key prefixes if the store is still nearly full.
     pub fn make_room(&mut self) -> anyhow::Result<()> {
-        let response = within(self.client.get("health", None))?;
+        let response = blocking(self.client.get("health", None))?;
         let revision = response.header().context("the store's response has no header")?.revision();
-        if let Err(error) = within(self.client.compact(revision, None))
+        if let Err(error) = blocking(self.client.compact(revision, None))
             && !error.to_string().contains("has been compacted")
         {
             return Err(error.context("cannot compact the store"));
         }
         let usage = self.usage()?;
-        if usage.room() != Room::None {
+        if usage.room() != FreeSpace::None {
             disarm(&mut self.client)?;
         }
-        if usage.room() == Room::Enough {
+        if usage.room() == FreeSpace::Enough {
             return Ok(());
         }
         let largest = self.sizes().map_or_else(|error| format!("  unknown: {error:#}\n"), largest);
@@ -133,7 +131,7 @@ impl Store {
         let mut kv = self.client.kv_client().max_decoding_message_size(MAX_PAGE_BYTES);
         let (mut sizes, mut start) = (BTreeMap::new(), vec![0]);
         loop {
-            let page = within(kv.get(start, Some(GetOptions::new().with_from_key().with_limit(PAGE_KEYS))))?;
+            let page = blocking(kv.get(start, Some(GetOptions::new().with_from_key().with_limit(PAGE_KEYS))))?;
             let Some(last) = page.kvs().last() else { return Ok(sizes) };
             for one in page.kvs() {
                 let size = one.key().len() + one.value().len() + OVERHEAD_BYTES;
@@ -161,11 +159,11 @@ fn largest(sizes: BTreeMap<String, usize>) -> String {
 
 /// Clears every NOSPACE alarm, including those of members that have been removed since.
 pub(super) fn disarm(client: &mut Client) -> anyhow::Result<()> {
-    let raised = within(client.alarm(AlarmAction::Get, AlarmType::Nospace, None))?;
+    let raised = blocking(client.alarm(AlarmAction::Get, AlarmType::Nospace, None))?;
     for alarm in raised.alarms().iter().filter(|one| one.alarm() == AlarmType::Nospace) {
         let mut options = AlarmOptions::new();
         options.with_member(alarm.member_id());
-        within(client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(options)))?;
+        blocking(client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(options)))?;
     }
     Ok(())
 }
@@ -177,12 +175,12 @@ mod tests {
     #[test]
     fn the_alarm_is_cleared_only_if_writes_fit() {
         for (used, quota, expected) in [
-            (849, 1000, Room::Enough),
-            (850, 1000, Room::Little),
-            (999, 1000, Room::Little),
-            (1000, 1000, Room::None),
-            (5000, 1000, Room::None),
-            (i64::MAX / 2, i64::MAX, Room::Enough),
+            (849, 1000, FreeSpace::Enough),
+            (850, 1000, FreeSpace::Little),
+            (999, 1000, FreeSpace::Little),
+            (1000, 1000, FreeSpace::None),
+            (5000, 1000, FreeSpace::None),
+            (i64::MAX / 2, i64::MAX, FreeSpace::Enough),
         ] {
             assert_eq!(Usage { used, quota }.room(), expected, "{used} of {quota}");
         }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use etcd_client::Client;
 use host_setup::files::{self, PRIVATE};
-use host_setup::store_client::{self, within};
+use host_setup::store_client::{self, blocking};
 use host_setup::system;
 
 use super::quorum::Members;
@@ -53,8 +53,8 @@ impl Rebuild {
     }
 
     /// Passes a snapshot of the stopped member to `keep`. It has every entry of the member's log, committed or not.
-    pub fn export(&self, keep: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let exported = self.with_copy(|client| self.snapshot(client).and_then(|snapshot| keep(&snapshot)));
+    pub fn export(&self, save: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let exported = self.with_copy(|client| self.snapshot(client).and_then(|snapshot| save(&snapshot)));
         if is_unfinished(&self.data_dir) { exported } else { exported.and(self.clean_up()) }
     }
 
@@ -62,13 +62,13 @@ impl Rebuild {
     pub fn export_superseding(
         &self,
         epoch: &str,
-        keep: impl FnOnce(&Path) -> anyhow::Result<()>,
+        save: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.with_copy(|client| {
             // The kept snapshot lacks the key: if this run is abandoned, restoring it must not fence a running cluster.
-            keep(&self.snapshot(client)?)?;
+            save(&self.snapshot(client)?)?;
             quota::disarm(client)?;
-            within(client.put(fence::key(epoch), "see kubeadm recover quorum", None))?;
+            blocking(client.put(fence::key(epoch), "see kubeadm recover quorum", None))?;
             self.snapshot(client).map(drop)
         })
     }

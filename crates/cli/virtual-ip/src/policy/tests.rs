@@ -22,7 +22,7 @@ struct Host {
     segment: u8,
     has_ingress: bool,
     holds: bool,
-    heard: Heard,
+    received: Received,
 }
 
 struct Lan {
@@ -41,7 +41,7 @@ impl Lan {
             segment: 0,
             has_ingress: true,
             holds: false,
-            heard: Heard::Nothing,
+            received: Received::Nothing,
         };
         let mut lan = Self { hosts: (0..count).map(host).collect(), leader: Some(0), inhabited: vec![0] };
         assert_eq!(lan.after(1), [0]);
@@ -68,22 +68,22 @@ impl Lan {
         };
         let (is_held, is_leader, peers) = (any(|host| host.holds), self.leader == Some(at), self.hosts.len() - 1);
         let host = &mut self.hosts[at];
-        let heard = std::mem::replace(&mut host.heard, Heard::Nothing);
-        let actions = host.policy.tick(Input { is_leader, heard, ingress, peers, rank: at });
+        let received = std::mem::replace(&mut host.received, Received::Nothing);
+        let actions = host.policy.tick(Input { is_leader, received, ingress, peers, rank: at });
         let actions = match host.kind {
             Kind::Current => actions,
             Kind::LeaseOnly if is_leader => actions,
-            Kind::Stuck => Actions { hold: true, ..Actions::default() },
+            Kind::Stuck => Actions { has_address: true, ..Actions::default() },
             Kind::LeaseOnly | Kind::Off => Actions::default(),
         };
-        host.holds = actions.hold;
+        host.holds = actions.has_address;
         if actions.probe_address && is_held {
-            host.heard = Heard::Holder;
+            host.received = Received::Holder;
         } else if actions.probe_neighbors && (!near.is_empty() || self.inhabited.contains(&host.segment)) {
-            host.heard = Heard::Neighbor;
+            host.received = Received::Neighbor;
         }
         for other in near.into_iter().filter(|_| actions.announce) {
-            self.hosts[other].heard = Heard::Announcement;
+            self.hosts[other].received = Received::Announcement;
         }
     }
 

@@ -27,7 +27,7 @@ pub fn apply(out: &mut Translation, path: &str, patch: &str) -> anyhow::Result<(
             mirrors(out, path, host, entry);
         }
         for (host, entry) in hosts(section, "configs") {
-            access(out, path, host, entry);
+            tls_and_auth(out, path, host, entry);
         }
     }
     out.ignore_rest(path, &patch);
@@ -60,7 +60,7 @@ fn mirrors(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
     out.file.config.registries.entry(host.to_owned()).or_default().mirrors = urls;
 }
 
-fn access(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
+fn tls_and_auth(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
     let skips_verification = take(entry, "/tls/insecure_skip_verify") == true;
     let [ca, username, password] = ["/tls/ca_file", "/auth/username", "/auth/password"]
         .map(|pointer| take(entry, pointer).as_str().map(str::to_owned));

@@ -7,12 +7,12 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use host_setup::system::{confirm, systemctl};
 
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
-use crate::daemons::{self, KEEPER, VIRTUAL_IP};
+use crate::daemons::{self, CERTS_UNIT, VIRTUAL_IP};
 use crate::members::Members;
 use crate::paths::{CURRENT, SNAPSHOTS, STORE, SUPERSEDED};
 use crate::plan::Plan;
-use crate::shared::Shared;
 use crate::step::Step;
 use crate::store_recovery::quorum;
 use crate::store_recovery::rebuild::{self, Rebuild};
@@ -20,7 +20,7 @@ use crate::{backup, fence};
 
 /// The units that make the API reachable, and the others that must not run until it has a new epoch.
 const API: [&str; 3] = ["kube-store", "kube-apiserver", VIRTUAL_IP];
-const WRITERS: [&str; 3] = [KEEPER, "kube-controller-manager", "kube-scheduler"];
+const WRITERS: [&str; 3] = [CERTS_UNIT, "kube-controller-manager", "kube-scheduler"];
 
 #[derive(Debug, Args)]
 pub struct Quorum {
@@ -35,7 +35,8 @@ pub struct Quorum {
 impl Quorum {
     pub fn run(self, host: &Host) -> anyhow::Result<()> {
         ensure!(!fence::is_set(), "the cluster was already recovered without this node: see {SUPERSEDED}");
-        let (rebuild, known) = (Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))?, Shared::known()?);
+        let (rebuild, known) =
+            (Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))?, ClusterState::cached()?);
         let (stopped, running): (Vec<_>, Vec<_>) =
             daemons::names(host).into_iter().partition(|unit| API.contains(unit) || WRITERS.contains(unit));
         let is_resumed = rebuild::is_unfinished(STORE.as_ref());
@@ -48,7 +49,7 @@ impl Quorum {
             println!("Other control-plane nodes have joined since the recovery, so it is complete.");
             return rebuild.clean_up();
         }
-        Plan::default().then("recover", [Step::Pause(stopped.clone())]).run(host, false)?;
+        Plan::default().then("recover", [Step::Stop(stopped.clone())]).run(host, false)?;
         if let Some(Err(error)) = lost.map(|lost| prepare(host, &rebuild, &known.epoch, &lost)) {
             rebuild.clean_up().and(systemctl("start --no-block", &stopped)).with_context(|| format!("{error:#}"))?;
             return Err(error.context("the store was not changed"));
@@ -57,7 +58,7 @@ impl Quorum {
             let lost = rebuild.swap()?.into_iter().filter(|name| name != host.name()).collect();
             // No kubeconfig of this host may lead to the others, in case they come back now.
             let servers = [(host.name().to_owned(), host.address())].into();
-            Shared { servers, ..known.clone() }.after(&known).save_cache()?;
+            ClusterState { servers, ..known.clone() }.with_former_servers(&known).save_cache()?;
             restart(stopped, running, lost).run(host, false)?;
             rebuild.clean_up()
         };
@@ -66,8 +67,8 @@ impl Quorum {
         Ok(())
     }
 
-    /// Checks that the other members are unreachable, and has their removal confirmed.
-    fn ask(&self, host: &Host, known: &Shared) -> anyhow::Result<quorum::Members> {
+    /// Checks that the other members are unreachable, and asks the user to confirm their removal.
+    fn ask(&self, host: &Host, known: &ClusterState) -> anyhow::Result<quorum::Members> {
         ensure!(!known.epoch.is_empty(), "this node has never synced with its cluster: use another node");
         let servers = known.servers.iter().map(|(name, server)| (server.ip(), name.clone())).collect();
         let lost = quorum::lost_members(host.address().ip(), servers)?;
@@ -83,7 +84,7 @@ impl Quorum {
 }
 
 fn save(host: &Host, snapshot: &Path) -> anyhow::Result<()> {
-    let path = backup::place("quorum");
+    let path = backup::new_path("quorum");
     backup::pack(host, &path, &[(backup::SNAPSHOT, snapshot)])?;
     println!("[backup] saved {}", path.display());
     Ok(())

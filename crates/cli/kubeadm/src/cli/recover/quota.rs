@@ -24,7 +24,7 @@ impl Quota {
         let mut store = Store::connect(host.address().ip())?;
         println!("Store: {}\nOld revisions will be discarded. Current objects are kept.", store.describe()?);
         Plan::default()
-            .then("backup", (!self.skip_backup).then(|| Step::Backup(backup::place("quota"))))
+            .then("backup", (!self.skip_backup).then(|| Step::Backup(backup::new_path("quota"))))
             .run(host, self.dry_run)
             .context("nothing was changed; to go on without a backup, add --skip-backup")?;
         if !self.dry_run {

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use host_setup::system::until;
+use host_setup::system::retry;
 use host_setup::{certs, files};
 use serde_json::Value;
 
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
-use crate::daemons::KEEPER;
+use crate::daemons::CERTS_UNIT;
 use crate::paths;
 use crate::plan::Plan;
-use crate::shared::{self, Shared};
 use crate::step::Step;
 
 /// The server's name in `cluster.json` until kube-certs has read the real one. No Node can have it.
@@ -39,31 +39,32 @@ impl Worker {
         ensure!(!host.is_control_plane, "this is a control-plane node: run `kubeadm reset` and join it again");
         let found = self.fetch(&host).or_else(|error| {
             println!("[recover] wait for the API server at {}: {error:#}", self.server);
-            until(self.timeout, || self.fetch(&host))
+            retry(self.timeout, || self.fetch(&host))
         });
         let map = found.context("nothing was changed")?;
-        let known = Shared::known()?;
+        let known = ClusterState::cached()?;
         if let Some(map) = &map {
-            let current = host.api().and_then(|api| Shared::fetch(&api)).ok();
-            check_successor(&known, &Shared::of(map)?, current.as_ref())?;
-            host.cluster.control_plane_endpoint = shared::configured(&host, map)?.cluster.control_plane_endpoint;
+            let current = host.api().and_then(|api| ClusterState::fetch(&api)).ok();
+            check_successor(&known, &ClusterState::of(map)?, current.as_ref())?;
+            host.cluster.control_plane_endpoint =
+                cluster_state::with_config(&host, map)?.cluster.control_plane_endpoint;
         }
         println!("This node's daemons will restart. Pods keep running, unless the restored cluster lacks them.");
-        Plan::default().then("recover", [Step::Pause(vec![KEEPER])]).run(&host, self.dry_run)?;
+        Plan::default().then("recover", [Step::Stop(vec![CERTS_UNIT])]).run(&host, self.dry_run)?;
         if self.dry_run {
             return Ok(());
         }
         // The old epoch stays, so that kube-certs restarts the daemons even if this command is interrupted.
         let servers = [(UNNAMED.to_owned(), self.server)].into();
-        let recorded =
-            record_endpoint(&host).and_then(|()| Shared { servers, ..known.clone() }.after(&known).save_cache());
-        let steps = [Step::Certificates(None).best_effort(), Step::Start(vec![KEEPER])];
+        let recorded = record_endpoint(&host)
+            .and_then(|()| ClusterState { servers, ..known.clone() }.with_former_servers(&known).save_cache());
+        let steps = [Step::Certificates(None).best_effort(), Step::Start(vec![CERTS_UNIT])];
         Plan::default().then("recover", steps).run(&host, false).and(recorded)?;
         let is_synced = || {
-            ensure!(!Shared::known()?.servers.contains_key(UNNAMED), "check `journalctl -u kube-certs`");
+            ensure!(!ClusterState::cached()?.servers.contains_key(UNNAMED), "check `journalctl -u kube-certs`");
             Ok(())
         };
-        until(SYNC_TIMEOUT, is_synced).context("this node has not synced with the restored cluster")?;
+        retry(SYNC_TIMEOUT, is_synced).context("this node has not synced with the restored cluster")?;
         Plan::default().then("recover", [Step::AwaitNode]).run(&host, false)?;
         println!("This node has reconnected to the cluster at {}.", self.server);
         Ok(())
@@ -76,16 +77,16 @@ impl Worker {
         if pki::inspect::facts(&own.cert_pem)?.expired(jiff::Timestamp::now()) {
             return api.time().map(|_| None);
         }
-        let map = api.get(shared::PATH)?;
+        let map = api.get(cluster_state::PATH)?;
         // A restore registers its API server shortly after starting it.
-        let is_listed = Shared::of(&map)?.servers.values().any(|server| *server == self.server);
+        let is_listed = ClusterState::of(&map)?.servers.values().any(|server| *server == self.server);
         ensure!(is_listed, "{} is not among the cluster's API servers", self.server);
         Ok(Some(map))
     }
 }
 
-/// Refuses to move a node back to an obsolete cluster, or away from one that is running. `current` is its answer.
-fn check_successor(known: &Shared, target: &Shared, current: Option<&Shared>) -> anyhow::Result<()> {
+/// Refuses to move a node back to an obsolete cluster, or away from a running one, whose state is then `current`.
+fn check_successor(known: &ClusterState, target: &ClusterState, current: Option<&ClusterState>) -> anyhow::Result<()> {
     ensure!(!known.is_restored_since(target), "that server belongs to the cluster from before the last restore");
     ensure!(
         current.is_none_or(|current| current.epoch == target.epoch),
@@ -111,8 +112,8 @@ mod tests {
 
     #[test]
     fn a_worker_only_leaves_a_dead_cluster_for_a_later_one() {
-        let [old, new] =
-            [2026, 2027].map(|year| Shared { epoch: format!("{year}-01-01T00:00:00Z"), ..Shared::default() });
+        let [old, new] = [2026, 2027]
+            .map(|year| ClusterState { epoch: format!("{year}-01-01T00:00:00Z"), ..ClusterState::default() });
         for (known, target, current, expected) in [
             (&old, &new, None, true),
             (&old, &new, Some(&new), true),

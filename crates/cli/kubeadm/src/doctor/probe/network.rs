@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::doctor::tcp::{self, TIMEOUT as ATTEMPT};
 
 const PAUSE: Duration = Duration::from_millis(200);
-/// Nothing listens in a probe pod, so any port does. A test on a real protocol finds more than ICMP would.
+/// Nothing listens in a probe pod, so any port works. TCP finds more faults than ICMP would.
 const CLOSED_PORT: u16 = 8080;
 
 /// A process in a pod of this host.

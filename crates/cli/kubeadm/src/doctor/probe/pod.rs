@@ -21,7 +21,7 @@ pub fn name(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-/// Chooses Ready Linux nodes: this one, even if it is cordoned, and then the newest, which are the least proven.
+/// Chooses Ready Linux nodes: this one, even if it is cordoned, and then the newest, which are the most likely to be broken.
 pub fn choose<'a>(nodes: &'a [Value], own: &str) -> Vec<&'a Value> {
     let is_usable = |node: &&Value| {
         let system = node["metadata"]["labels"]["kubernetes.io/os"].as_str().unwrap_or("linux");

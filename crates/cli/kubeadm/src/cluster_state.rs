@@ -22,7 +22,7 @@ const SERVER: &str = "server.";
 const MAX_FORMER: usize = 6;
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-pub struct Shared {
+pub struct ClusterState {
     pub servers: Servers,
     /// The cluster's CA bundle. The first CA signs.
     pub bundle: String,
@@ -37,7 +37,7 @@ fn cache_path() -> PathBuf {
     paths::etc("cluster.json")
 }
 
-impl Shared {
+impl ClusterState {
     pub fn of(map: &Value) -> anyhow::Result<Self> {
         let text = |key: &str| {
             map["data"][key]
@@ -67,18 +67,18 @@ impl Shared {
     }
 
     /// Returns the cached state, which is empty on a host that has never reached a cluster.
-    pub fn known() -> anyhow::Result<Self> {
+    pub fn cached() -> anyhow::Result<Self> {
         let read = |text: String| {
             serde_json::from_str(&text)
                 .with_context(|| format!("{} is corrupt; the kube-certs service recreates it", cache_path().display()))
         };
-        files::salvage(&cache_path())?.map_or_else(|| Ok(Self::default()), read)
+        files::read_lossy(&cache_path())?.map_or_else(|| Ok(Self::default()), read)
     }
 
     /// Treats a corrupt cache as empty. Only kube-certs may use this, because it fetches the state again. Other callers
     /// would act as if there were no servers.
-    pub fn known_or_none() -> Self {
-        Self::known()
+    pub fn cached_or_empty() -> Self {
+        Self::cached()
             .inspect_err(|error| {
                 tracing::warn!(error = format!("{error:#}"), "cannot read cached cluster state, refetching it")
             })
@@ -86,7 +86,7 @@ impl Shared {
     }
 
     /// Adds the servers of `before` that are no longer listed to `former`.
-    pub fn after(self, before: &Self) -> Self {
+    pub fn with_former_servers(self, before: &Self) -> Self {
         let has_gone = |at: &&SocketAddr| self.servers.values().all(|now| now != *at);
         let former = before.servers.values().chain(&before.former).filter(has_gone).take(MAX_FORMER).copied().collect();
         Self { former, ..self }
@@ -112,7 +112,7 @@ pub fn pins(bundle: &str) -> Vec<String> {
 }
 
 /// Returns the host with the configuration from the ConfigMap.
-pub fn configured(host: &Host, map: &Value) -> anyhow::Result<Host> {
+pub fn with_config(host: &Host, map: &Value) -> anyhow::Result<Host> {
     let text = |key: &str| map["data"][key].as_str().unwrap_or_default();
     let cluster = daemon::config::yaml(text("ClusterConfiguration"))
         .context("invalid ClusterConfiguration in ConfigMap kubeadm-config")?;
@@ -144,7 +144,7 @@ pub fn upgrade_format(api: &Api) -> anyhow::Result<()> {
 }
 
 /// Returns the path of the file that records the configuration documents before and after a release's change.
-pub fn note(release: &str) -> PathBuf {
+pub fn change_record(release: &str) -> PathBuf {
     Path::new(paths::RELEASES).join(release).join("replaced.json")
 }
 
@@ -156,13 +156,14 @@ fn replace(api: &Api, before: &Value, after: &Value) -> anyhow::Result<()> {
     if before == after {
         return Ok(());
     }
-    files::write(&note("current"), &json!([before, after]).to_string(), PRIVATE)?;
+    files::write(&change_record("current"), &json!([before, after]).to_string(), PRIVATE)?;
     replace_documents(api, &api.get(PATH)?, after.clone())
 }
 
 /// Reads the documents before and after the change that was recorded with a release.
 fn recorded_change(release: &str) -> anyhow::Result<Option<[Value; 2]>> {
-    let change = files::read(&note(release))?.map(|text| serde_json::from_str::<[Value; 2]>(&text)).transpose()?;
+    let change =
+        files::read(&change_record(release))?.map(|text| serde_json::from_str::<[Value; 2]>(&text)).transpose()?;
     Ok(change.map(|both| both.map(|data| documents(&data))))
 }
 
@@ -185,13 +186,13 @@ pub fn epoch(api: &Api) -> anyhow::Result<String> {
 }
 
 /// Undoes what was uploaded with that release, unless it has been changed since.
-pub fn take_back(api: &Api, release: &str) -> anyhow::Result<()> {
+pub fn revert(api: &Api, release: &str) -> anyhow::Result<()> {
     let Some([before, after]) = recorded_change(release)? else { return Ok(()) };
     if documents(&api.get(PATH)?["data"]) == after { replace(api, &after, &before) } else { Ok(()) }
 }
 
-/// Returns the stored documents as one YAML file, as [`take_back`] would leave them if a `release` is given.
-pub fn after_take_back(api: &Api, release: Option<&str>) -> anyhow::Result<String> {
+/// Returns the stored documents as one YAML file, as [`revert`] would leave them if a `release` is given.
+pub fn after_revert(api: &Api, release: Option<&str>) -> anyhow::Result<String> {
     let stored = documents(&api.get(PATH)?["data"]);
     let change = release.map(recorded_change).transpose()?.flatten().filter(|[_, after]| stored == *after);
     let data = change.map_or(stored, |[before, _]| before);
@@ -226,19 +227,19 @@ mod tests {
 
     #[test]
     fn servers_that_have_gone_are_remembered_until_they_are_back() {
-        let with = |all: &[u8]| Shared {
+        let with = |all: &[u8]| ClusterState {
             servers: all.iter().map(|last| (last.to_string(), at(*last))).collect(),
-            ..Shared::default()
+            ..ClusterState::default()
         };
-        let shrunk = with(&[3]).after(&with(&[2, 3]).after(&with(&[1, 2, 3])));
+        let shrunk = with(&[3]).with_former_servers(&with(&[2, 3]).with_former_servers(&with(&[1, 2, 3])));
         assert_eq!(shrunk.former, [at(2), at(1)]);
-        assert_eq!(with(&[1]).after(&shrunk).former, [at(3), at(2)]);
+        assert_eq!(with(&[1]).with_former_servers(&shrunk).former, [at(3), at(2)]);
     }
 
     #[test]
     fn only_a_later_founding_is_a_restore() {
         let [old, new] = ["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.5Z"]
-            .map(|epoch| Shared { epoch: epoch.into(), ..Shared::default() });
+            .map(|epoch| ClusterState { epoch: epoch.into(), ..ClusterState::default() });
         assert!(new.is_restored_since(&old) && !old.is_restored_since(&new) && !new.is_restored_since(&new));
     }
 }

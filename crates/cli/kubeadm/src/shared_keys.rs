@@ -1,4 +1,6 @@
-//! Stores files in a Secret, encrypted and authenticated with AES-256-GCM. The nonce precedes the ciphertext.
+//! The CAs and keys that all control-plane nodes share, and their transfer in a Secret.
+//!
+//! The Secret's data is encrypted and authenticated with AES-256-GCM. The nonce precedes the ciphertext.
 
 use std::collections::BTreeMap;
 
@@ -20,28 +22,28 @@ pub fn new_key() -> String {
 }
 
 /// Derives the AES key. `text` must be a random key, not a password.
-fn key(text: &str) -> LessSafeKey {
+fn derive_key(text: &str) -> LessSafeKey {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, digest.as_ref()).expect("a digest is as long as a key"))
 }
 
-pub fn secret(name: &str, files: &Files, with: &str) -> Value {
+pub fn encrypt(name: &str, files: &Files, secret_key: &str) -> Value {
     let (nonce, mut data) = (rand::random::<[u8; NONCE_LEN]>(), json!(files).to_string().into_bytes());
-    key(with)
+    derive_key(secret_key)
         .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(name), &mut data)
-        .expect("it is short");
+        .expect("the data is below the size limit of AES-GCM");
     json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": "kube-system"},
         "data": {"files": BASE64_STANDARD.encode([&nonce[..], &data].concat())},
     })
 }
 
-pub fn open(secret: &Value, with: &str) -> anyhow::Result<Files> {
+pub fn decrypt(secret: &Value, secret_key: &str) -> anyhow::Result<Files> {
     let name = secret["metadata"]["name"].as_str().unwrap_or_default();
     let mut data = BASE64_STANDARD.decode(secret["data"]["files"].as_str().unwrap_or_default())?;
-    let (nonce, sealed) =
+    let (nonce, ciphertext) =
         data.split_first_chunk_mut().with_context(|| format!("Secret kube-system/{name} is empty or truncated"))?;
-    let plain = key(with).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), sealed);
+    let plain = derive_key(secret_key).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), ciphertext);
     Ok(serde_json::from_slice(
         plain
             .map_err(|_| anyhow!("cannot decrypt Secret kube-system/{name}: it was encrypted with a different key"))?,
@@ -49,7 +51,7 @@ pub fn open(secret: &Value, with: &str) -> anyhow::Result<Files> {
 }
 
 /// Reads the files that all control-plane nodes share.
-pub fn own(host: &Host) -> anyhow::Result<Files> {
+pub fn read(host: &Host) -> anyhow::Result<Files> {
     host.secrets().iter().map(|name| Ok((name.clone(), files::text(host.locate(&paths::etc(name)))?))).collect()
 }
 
@@ -68,10 +70,10 @@ mod tests {
     #[test]
     fn only_its_key_opens_a_secret_under_its_name() {
         let files = Files::from([("a".to_owned(), "b".to_owned())]);
-        let mut sealed = secret("s", &files, "k");
-        assert_eq!(open(&sealed, "k").ok(), Some(files));
-        assert!(open(&sealed, "other").is_err());
-        sealed["metadata"]["name"] = "t".into();
-        assert!(open(&sealed, "k").is_err());
+        let mut ciphertext = encrypt("s", &files, "k");
+        assert_eq!(decrypt(&ciphertext, "k").ok(), Some(files));
+        assert!(decrypt(&ciphertext, "other").is_err());
+        ciphertext["metadata"]["name"] = "t".into();
+        assert!(decrypt(&ciphertext, "k").is_err());
     }
 }

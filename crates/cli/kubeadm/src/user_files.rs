@@ -1,5 +1,5 @@
-//! The administrator's own files that a control plane may need to start: what has been put into `/etc/kubernetes`,
-//! and what `extraArgs` name elsewhere.
+//! The administrator's own files that a control plane may need to start: those in `/etc/kubernetes` that kubeadm did
+//! not create, and those that `extraArgs` name elsewhere.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -27,14 +27,14 @@ const NOT_CONFIGURATION: [&str; 10] = [
 pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
     // Symlinked directories give our files other names.
     let real = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
-    let ours = BTreeSet::from_iter(ours(host).iter().filter_map(|path| real(path)));
-    let logs = Vec::from_iter(named(host, true).iter().filter_map(|path| real(path)));
-    let is_theirs = |path: &PathBuf| {
+    let ours = BTreeSet::from_iter(managed_files(host).iter().filter_map(|path| real(path)));
+    let logs = Vec::from_iter(in_extra_args(host, true).iter().filter_map(|path| real(path)));
+    let is_users = |path: &PathBuf| {
         real(path).is_some_and(|path| !ours.contains(&path) && !logs.iter().any(|log| is_log(&path, log)))
             && host_setup::files::target_of_draft(path).is_none()
     };
-    let all = below(ETC.as_ref(), &[])?.into_iter().chain(named(host, false));
-    Ok(all.filter(|path| path.is_file()).filter(is_theirs).collect())
+    let all = files_below(ETC.as_ref(), &[])?.into_iter().chain(in_extra_args(host, false));
+    Ok(all.filter(|path| path.is_file()).filter(is_users).collect())
 }
 
 /// Whether `path` is the `log`, or was rotated from it as `STEM-TIME.EXTENSION`.
@@ -44,7 +44,7 @@ fn is_log(path: &Path, log: &Path) -> bool {
 }
 
 /// Lists the files below `dir`, following symlinks. `entered` has the real paths of the directories that led to it.
-fn below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+fn files_below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let context = || format!("cannot read {}", dir.display());
     let real = dir.canonicalize().with_context(context)?;
     let is_data = |data: &str| {
@@ -59,7 +59,7 @@ fn below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let (mut all, entered) = (Vec::new(), [entered, &[real]].concat());
     for entry in std::fs::read_dir(dir).with_context(context)? {
         match entry?.path() {
-            path if path.is_dir() => all.extend(below(&path, &entered)?),
+            path if path.is_dir() => all.extend(files_below(&path, &entered)?),
             path => all.push(path),
         }
     }
@@ -67,7 +67,7 @@ fn below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns the paths in `extraArgs`: either those of `logs`, or all others.
-fn named(host: &Host, logs: bool) -> Vec<PathBuf> {
+fn in_extra_args(host: &Host, logs: bool) -> Vec<PathBuf> {
     let cluster = &host.cluster;
     let all = [&cluster.api_server.extra_args, &cluster.controller_manager.extra_args, &cluster.scheduler.extra_args];
     let args = all.into_iter().flatten().chain(&cluster.etcd.local.extra_args);
@@ -75,15 +75,15 @@ fn named(host: &Host, logs: bool) -> Vec<PathBuf> {
     values.filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
 }
 
-/// What a restore makes anew, or has from [`Host::secrets`].
-fn ours(host: &Host) -> BTreeSet<PathBuf> {
+/// The files that a restore regenerates, or takes from [`Host::secrets`].
+fn managed_files(host: &Host) -> BTreeSet<PathBuf> {
     let wanted = host.wanted(&Servers::new());
     let pairs =
         wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
     let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
-    let notes = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED, paths::DOWNTIMES];
-    let notes = notes.into_iter().chain(deferred::FILES).map(str::to_owned);
-    let all = pairs.chain(kubeconfigs).chain(notes).chain(host.secrets()).map(|name| paths::etc(&name));
+    let records = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED, paths::DOWNTIMES];
+    let records = records.into_iter().chain(deferred::FILES).map(str::to_owned);
+    let all = pairs.chain(kubeconfigs).chain(records).chain(host.secrets()).map(|name| paths::etc(&name));
     all.flat_map(|path| [host.locate(&path), path]).collect()
 }
 
@@ -99,8 +99,8 @@ mod tests {
             [("audit-log-path", "/a.log"), ("tls-sni-cert-key", "/b.crt,/b.key:b.example"), ("event-ttl", "1h")];
         host.cluster.api_server.extra_args =
             given.map(|(name, value)| Arg { name: name.into(), value: value.into() }).into();
-        assert_eq!(named(&host, false), ["/b.crt", "/b.key"].map(PathBuf::from));
-        let is_log = |path: &str| is_log(path.as_ref(), &named(&host, true)[0]);
+        assert_eq!(in_extra_args(&host, false), ["/b.crt", "/b.key"].map(PathBuf::from));
+        let is_log = |path: &str| is_log(path.as_ref(), &in_extra_args(&host, true)[0]);
         assert_eq!(["/a.log", "/a-2026-01-01T00-00-00.000.log", "/a-policy.yaml"].map(is_log), [true, true, false]);
     }
 
@@ -114,7 +114,7 @@ mod tests {
         for (link, target) in [("linked", "../elsewhere"), ("linked/back", "../etc"), ("up", ".."), ("proc", "/proc")] {
             std::os::unix::fs::symlink(target, etc.join(link))?;
         }
-        let found = BTreeSet::from_iter(below(&etc, &[])?);
+        let found = BTreeSet::from_iter(files_below(&etc, &[])?);
         assert_eq!(found, ["linked/own", "manifests/pod.yaml"].map(|name| etc.join(name)).into());
         Ok(())
     }

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow, bail, ensure};
 use apiserver_storage::store::lease_location::{self, Marker};
 use etcd_client::{Client, Compare, CompareOp, DeleteOptions, GetOptions, KvClient, Txn, TxnOp};
-use host_setup::store_client::{connect_options, timed};
+use host_setup::store_client::{connect_options, with_timeout};
 use tokio::task::JoinSet;
 
 use super::plan::State;
@@ -24,7 +24,7 @@ pub enum Claim {
     Remove,
 }
 
-pub struct Side {
+pub struct LeaseStore {
     kv: KvClient,
     prefix: String,
     pub state: State,
@@ -33,7 +33,7 @@ pub struct Side {
     claim_revision: i64,
 }
 
-impl Side {
+impl LeaseStore {
     /// Connects to the first server that has a quorum, and reads its state.
     pub async fn open(store: &External, prefix: &str) -> anyhow::Result<Self> {
         let mut last = Err(anyhow!("no server is given"));
@@ -47,20 +47,20 @@ impl Side {
     }
 
     async fn open_at(url: &str, store: &External, prefix: &str) -> anyhow::Result<Self> {
-        let client = timed(Box::pin(Client::connect([url], Some(connect_options(url, store.tls())?)))).await?;
+        let client = with_timeout(Box::pin(Client::connect([url], Some(connect_options(url, store.tls())?)))).await?;
         let kv = client.kv_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
         let prefix = format!("/{}", prefix.trim_matches('/'));
-        let mut side = Self { kv, prefix, state: State::default(), marker_revision: 0, claim_revision: 0 };
-        if let Some(found) = side.get(lease_location::key(&side.prefix), GetOptions::new()).await?.kvs().first() {
-            side.state.marker = Some(Marker::parse(found.value()).context("its leases-location key is malformed")?);
-            side.marker_revision = found.mod_revision();
+        let mut store = Self { kv, prefix, state: State::default(), marker_revision: 0, claim_revision: 0 };
+        if let Some(found) = store.get(lease_location::key(&store.prefix), GetOptions::new()).await?.kvs().first() {
+            store.state.marker = Some(Marker::parse(found.value()).context("its leases-location key is malformed")?);
+            store.marker_revision = found.mod_revision();
         }
-        if let Some(found) = side.get(side.claim_key(), GetOptions::new()).await?.kvs().first() {
-            (side.state.claim, side.claim_revision) = (Some(found.value_str()?.to_owned()), found.mod_revision());
+        if let Some(found) = store.get(store.claim_key(), GetOptions::new()).await?.kvs().first() {
+            (store.state.claim, store.claim_revision) = (Some(found.value_str()?.to_owned()), found.mod_revision());
         }
-        side.state.is_main = side.has_any("namespaces/").await?;
-        side.state.has_leases = side.has_any("leases/").await?;
-        Ok(side)
+        store.state.is_main = store.has_any("namespaces/").await?;
+        store.state.has_leases = store.has_any("leases/").await?;
+        Ok(store)
     }
 
     fn key(&self, name: &str) -> String {
@@ -72,7 +72,7 @@ impl Side {
     }
 
     async fn get(&self, key: impl Into<Vec<u8>>, options: GetOptions) -> anyhow::Result<etcd_client::GetResponse> {
-        timed(Box::pin(self.kv.clone().get(key, Some(options)))).await
+        with_timeout(Box::pin(self.kv.clone().get(key, Some(options)))).await
     }
 
     async fn has_any(&self, directory: &str) -> anyhow::Result<bool> {
@@ -110,7 +110,7 @@ impl Side {
         }
         let unchanged = [(marker_key, self.marker_revision), (claim_key, self.claim_revision)]
             .map(|(key, revision)| Compare::mod_revision(key, CompareOp::Equal, revision));
-        let response = timed(Box::pin(self.kv.txn(Txn::new().when(unchanged).and_then(ops)))).await?;
+        let response = with_timeout(Box::pin(self.kv.txn(Txn::new().when(unchanged).and_then(ops)))).await?;
         ensure!(response.succeeded(), "another process is moving the Leases");
         let revision = response.header().context("the store's response has no header")?.revision();
         if marker.is_some() {
@@ -157,12 +157,12 @@ impl Side {
             let mut writes = JoinSet::new();
             for _ in 0..(wanted - revision).min(CONCURRENT_WRITES) {
                 let (mut kv, key) = (self.kv.clone(), key.clone());
-                writes.spawn(async move { timed(kv.put(key, "", None)).await.map(drop) });
+                writes.spawn(async move { with_timeout(kv.put(key, "", None)).await.map(drop) });
             }
             writes.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
             revision = self.revision().await?;
             if revision - compactable >= WRITES_PER_COMPACTION {
-                if let Err(error) = timed(Box::pin(self.kv.compact(compactable, None))).await
+                if let Err(error) = with_timeout(Box::pin(self.kv.compact(compactable, None))).await
                     && !error.to_string().contains("has been compacted")
                 {
                     bail!("cannot compact the target store: {error:#}");
@@ -171,6 +171,6 @@ impl Side {
                 println!("[move-leases] the target store is at revision {revision} of {wanted}");
             }
         }
-        timed(Box::pin(self.kv.delete(key, None))).await.map(drop)
+        with_timeout(Box::pin(self.kv.delete(key, None))).await.map(drop)
     }
 }

@@ -17,17 +17,17 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use crate::config::Host;
-use crate::sealed::{self, Files};
-use crate::{addons, paths, shared, token};
+use crate::shared_keys::{self, Files};
+use crate::{addons, cluster_state, paths, token};
 
 const SECRET: &str = "kubeadm-ca";
 /// The Node annotation with the public key hashes of the CA bundle that the host has applied.
-pub const FOLLOWED: &str = "coxswain.io/authorities";
+pub const APPLIED: &str = "coxswain.io/authorities";
 const BUNDLE: &str = "pki/ca.crt";
 const KEY: &str = "pki/ca.key";
 const NEXT_KEY: &str = "next.key";
 /// How long all hosts usually take to apply a stage.
-const USUAL_DURATION: Duration = Duration::from_secs(15);
+const TYPICAL_DURATION: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -41,7 +41,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    fn work(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Trust => "generate a new CA and make every node trust both the old and the new CA",
             Self::Sign => "sign with the new CA and renew the certificates of every node",
@@ -56,7 +56,9 @@ fn encryption_key() -> anyhow::Result<String> {
 
 /// Returns the CA files that control-plane nodes must have, or `None` before the first rotation.
 pub fn published(api: &Api) -> anyhow::Result<Option<Files>> {
-    api.find(&format!("{SECRETS}/{SECRET}"))?.map(|secret| sealed::open(&secret, &encryption_key()?)).transpose()
+    api.find(&format!("{SECRETS}/{SECRET}"))?
+        .map(|secret| shared_keys::decrypt(&secret, &encryption_key()?))
+        .transpose()
 }
 
 /// Returns the CA files after a stage. Repeating a stage changes nothing.
@@ -89,10 +91,10 @@ fn next(
     Ok(state)
 }
 
-fn all_follow(host: &Host, bundle: &str) -> anyhow::Result<()> {
-    let pins = shared::pins(bundle).join(",");
+fn all_applied(host: &Host, bundle: &str) -> anyhow::Result<()> {
+    let pins = cluster_state::pins(bundle).join(",");
     let mut nodes = host.api()?.list("/api/v1/nodes")?;
-    nodes.retain(|node| node["metadata"]["annotations"][FOLLOWED] != *pins);
+    nodes.retain(|node| node["metadata"]["annotations"][APPLIED] != *pins);
     let names: Vec<&str> = nodes.iter().filter_map(|node| node["metadata"]["name"].as_str()).collect();
     ensure!(
         names.is_empty(),
@@ -106,41 +108,42 @@ fn all_follow(host: &Host, bundle: &str) -> anyhow::Result<()> {
 /// Deletes the Secret of a finished rotation, which a new ServiceAccount key could not decrypt. Fails during a rotation.
 pub fn forget_finished(api: &Api, host: &Host, dry_run: bool) -> anyhow::Result<()> {
     let Some(state) = published(api)? else { return Ok(()) };
-    ensure!(shared::pins(&state[BUNDLE]).len() == 1, "a CA rotation is in progress: finish it first");
-    all_follow(host, &state[BUNDLE])?;
+    ensure!(cluster_state::pins(&state[BUNDLE]).len() == 1, "a CA rotation is in progress: finish it first");
+    all_applied(host, &state[BUNDLE])?;
     if dry_run { Ok(()) } else { api.delete(&format!("{SECRETS}/{SECRET}")).map(drop) }
 }
 
 pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
     let api = host.api()?;
-    let own =
-        || sealed::own(host).map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect());
+    let own = || {
+        shared_keys::read(host).map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect())
+    };
     let before = published(&api)?.map_or_else(own, Ok)?;
     let after = next(before.clone(), stage, host.key_algorithm(), host.authority_validity(), Timestamp::now())?;
     if after != before {
-        all_follow(host, &before[BUNDLE])?;
+        all_applied(host, &before[BUNDLE])?;
     }
     if dry_run {
-        let work = if after == before {
+        let description = if after == before {
             "wait for all nodes to apply this stage, which has already been started"
         } else {
-            stage.work()
+            stage.description()
         };
-        println!("[rotate-ca] would {work}");
+        println!("[rotate-ca] would {description}");
         return Ok(());
     }
     if after != before {
         api.delete(&format!("{SECRETS}/{}", token::CERTS))?;
-        api.apply(&sealed::secret(SECRET, &after, &encryption_key()?))?;
+        api.apply(&shared_keys::encrypt(SECRET, &after, &encryption_key()?))?;
     }
-    system::until(TIMEOUT, || {
+    system::retry(TIMEOUT, || {
         let api = host.api()?;
         addons::apply(&api, host, &after[BUNDLE], false)?;
-        api.merge(shared::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
+        api.merge(cluster_state::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
     })?;
-    if let Err(late) = system::until(USUAL_DURATION, || all_follow(host, &after[BUNDLE])) {
+    if let Err(late) = system::retry(TYPICAL_DURATION, || all_applied(host, &after[BUNDLE])) {
         println!("[rotate-ca] still waiting: {}", late.root_cause());
-        system::until(TIMEOUT, || all_follow(host, &after[BUNDLE]))?;
+        system::retry(TIMEOUT, || all_applied(host, &after[BUNDLE]))?;
     }
     if matches!(stage, Stage::Finish) {
         println!("[rotate-ca] take a new backup: older backups use the old CA, which nodes no longer trust");
@@ -173,7 +176,10 @@ mod tests {
                 pki::Authority::load(&pki::Pair { cert_pem: state[BUNDLE].clone(), key_pem: state[KEY].clone() });
             assert!(state[BUNDLE].starts_with(authority.expect("a pair").cert_pem()));
             assert_eq!(
-                (&*pki::inspect::facts(&state[BUNDLE]).expect("read").common_name, shared::pins(&state[BUNDLE]).len()),
+                (
+                    &*pki::inspect::facts(&state[BUNDLE]).expect("read").common_name,
+                    cluster_state::pins(&state[BUNDLE]).len()
+                ),
                 (signer, trusted)
             );
         }
