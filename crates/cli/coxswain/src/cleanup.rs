@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_daemon_is_known_by_its_flags() {
+    fn a_daemon_is_recognized_by_its_flags() {
         let check = |line: &str, expected: bool| {
             let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
             assert_eq!(is_daemon_of(&arguments, &crate::data_dir::entries("/d/c".as_ref())), expected, "{line}");

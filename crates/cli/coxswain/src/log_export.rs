@@ -12,7 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::node_layout::Layout;
+use crate::node_layout::POD_LOGS;
 use crate::redact::Redactor;
 use crate::status::Status;
 use crate::{data_dir, host, names, unit};
@@ -90,7 +90,7 @@ impl Export<'_> {
         }
         let containers = Path::new("containers");
         let mut nodes = cluster.nodes().into_iter();
-        nodes.try_for_each(|node| self.logs(&Layout::on_host(&node).pod_logs, &containers.join(&node.name), MAX_DEPTH))
+        nodes.try_for_each(|node| self.logs(&node.dir.join(POD_LOGS.on_host), &containers.join(&node.name), MAX_DEPTH))
     }
 
     fn json(&mut self, name: &str, mut value: Value) -> anyhow::Result<()> {

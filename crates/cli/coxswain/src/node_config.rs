@@ -9,7 +9,7 @@ use host_setup::files::{self, PRIVATE, PUBLIC};
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, REGISTRY};
 use crate::config::{BuiltIn, NodeSettings};
-pub use crate::node_layout::Layout;
+use crate::node_layout::{self, CNI_BIN, CNI_CONF, CRI_SOCKET, REGISTRIES};
 use crate::{node_programs, registries};
 
 /// The default sandbox image of containerd and of every kubelet. Our pause image is imported under this name.
@@ -26,40 +26,19 @@ evictionHard:
   imagefs.inodesFree: 0%
 ";
 
-impl Layout {
-    /// The files of a node, as seen from the host.
-    pub fn on_host(node: &Node) -> Self {
-        Self {
-            kubelet: node.dir.join("kubelet"),
-            manifests: node.dir.join("manifests"),
-            pod_logs: node.dir.join("pod-logs"),
-            container_logs: node.dir.join("container-logs"),
-            containerd_root: node.dir.join("containerd/root"),
-            containerd_state: node.dir.join("containerd/state"),
-            registries: node.dir.join("certs.d"),
-            cdi: node.dir.join("cdi"),
-            cni_conf: node.dir.join("cni/net.d"),
-            cni_state: node.dir.join("cni/state"),
-            cni_bin: host_setup::cni::find().unwrap_or_default(),
-            socket: node.socket(),
-        }
-    }
-}
-
 /// Creates a node's directories, and writes configuration files that refer to the paths inside the node.
 pub fn write(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
-    let (layout, on_host) = (&Layout::standard(), Layout::on_host(node));
-    for dir in on_host.dirs() {
-        fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
+    for dir in node_layout::STATE_DIRS.map(|dir| node.dir.join(dir.on_host)) {
+        fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
     }
     if !cluster.has(BuiltIn::Podnet) {
-        files::remove(on_host.cni_conf.join("+coxswain.conflist"))?;
-        files::remove(on_host.cni_conf.join("10-coxswain.conflist"))?;
+        files::remove(node.dir.join(CNI_CONF.on_host).join("+coxswain.conflist"))?;
+        files::remove(node.dir.join(CNI_CONF.on_host).join("10-coxswain.conflist"))?;
     }
-    write_registries(cluster, &on_host.registries)?;
-    let config = containerd(node, layout) + &registries::auth_toml(&cluster.settings.registries);
+    write_registries(cluster, &node.dir.join(REGISTRIES.on_host))?;
+    let config = containerd(node) + &registries::auth_toml(&cluster.settings.registries);
     files::ensure(&node.dir.join("containerd/config.toml"), &config, PRIVATE)?;
-    let (mut config, overrides) = (kubelet(cluster, node, layout), NodeSettings::load(&cluster.dir)?.kubelet_config);
+    let (mut config, overrides) = (kubelet(cluster, node), NodeSettings::load(&cluster.dir)?.kubelet_config);
     if !overrides.is_empty() {
         let mut fields: serde_json::Map<_, _> = daemon::config::yaml(&config)?;
         fields.extend(overrides);
@@ -123,11 +102,10 @@ fn can_lower_oom_scores(status: &str, uid_map: &str) -> bool {
     is_initial && effective.is_some_and(|set| set & CAP_SYS_RESOURCE != 0)
 }
 
-fn containerd(node: &Node, layout: &Layout) -> String {
-    let Layout { containerd_root: root, containerd_state: state, socket, cdi, cni_bin, cni_conf, registries, .. } =
-        layout;
-    let [root, state, socket, cdi, cni_bin, cni_conf, registries] =
-        [root, state, socket, cdi, cni_bin, cni_conf, registries].map(|path| path.display());
+fn containerd(node: &Node) -> String {
+    let [root, state, cdi, cni_conf, registries] =
+        [node_layout::CONTAINERD_ROOT, node_layout::CONTAINERD_STATE, node_layout::CDI, CNI_CONF, REGISTRIES]
+            .map(|dir| dir.path);
     let shim = node_programs::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
     let shim = shim.display();
     let [status, uid_map] =
@@ -148,7 +126,7 @@ disabled_plugins = [
 ]
 
 [grpc]
-  address = "{socket}"
+  address = "{CRI_SOCKET}"
 
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{PAUSE_IMAGE}"
@@ -162,7 +140,7 @@ disabled_plugins = [
   cdi_spec_dirs = ["{cdi}", "/var/run/cdi"]
 
   [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "{cni_bin}"
+    bin_dir = "{CNI_BIN}"
     conf_dir = "{cni_conf}"
 
   [plugins."io.containerd.grpc.v1.cri".registry]
@@ -179,10 +157,10 @@ disabled_plugins = [
 }
 
 /// The kubelet's configuration file: the fields that kubeadm sets too, and those for a node that shares its host.
-fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> String {
-    let (address, dns, endpoint) = (node.address, DNS_SERVICE_ADDRESS, format!("unix://{}", layout.socket.display()));
-    let shared =
-        cluster.flags().kubelet_configuration(&node.name, address.into(), dns.into(), &endpoint, &layout.manifests);
+fn kubelet(cluster: &Cluster, node: &Node) -> String {
+    let (address, dns, endpoint) = (node.address, DNS_SERVICE_ADDRESS, format!("unix://{CRI_SOCKET}"));
+    let manifests = node_layout::MANIFESTS.path.as_ref();
+    let shared = cluster.flags().kubelet_configuration(&node.name, address.into(), dns.into(), &endpoint, manifests);
     format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -197,8 +175,8 @@ failSwapOn: false
 {EVICTION}",
         shared = host_setup::yaml::render(&shared),
         cgroup = node.cgroup,
-        pod_logs = layout.pod_logs.display(),
-        container_logs = layout.container_logs.display(),
+        pod_logs = node_layout::POD_LOGS.path,
+        container_logs = node_layout::CONTAINER_LOGS.path,
     )
 }
 

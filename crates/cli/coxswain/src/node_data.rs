@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cluster::{Cluster, Node};
 use crate::migrate;
-use crate::node_config::Layout;
+use crate::node_layout::STATE_DIRS;
 
 /// The paths of PersistentVolumes and StorageClasses that have data in the node's directory, relative to it.
 ///
@@ -22,11 +22,9 @@ pub fn volumes(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<PathBuf>> {
 
 /// The places on the host where a path inside the node may be stored.
 fn locations(node: &Node, path: &Path) -> Vec<PathBuf> {
-    let (inside, outside) = (Layout::standard(), Layout::on_host(node));
-    let (root, usr) = (node.dir.join("root"), node.dir.join("overlays/usr/upper"));
-    let state = inside.dirs().into_iter().map(PathBuf::as_path).zip(outside.dirs());
-    let mounts = state.chain([(Path::new("/"), &root), (Path::new("/usr"), &usr)]);
-    mounts.filter_map(|(target, source)| Some(source.join(path.strip_prefix(target).ok()?))).collect()
+    let state = STATE_DIRS.iter().map(|dir| (dir.path, dir.on_host));
+    let mounts = state.chain([("/", "root"), ("/usr", "overlays/usr/upper")]);
+    mounts.filter_map(|(target, source)| Some(node.dir.join(source).join(path.strip_prefix(target).ok()?))).collect()
 }
 
 /// A path through a symbolic link counts as data, because the link resolves differently on the host.

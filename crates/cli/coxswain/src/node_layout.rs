@@ -9,67 +9,48 @@ pub const READY: &str = "/run/coxswain-node-ready";
 /// The host's directories of programs and libraries. All but `/usr` may be links.
 pub const SYSTEM: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
 
-/// The paths that a node's daemons use.
-#[derive(Clone, Debug)]
-pub struct Layout {
-    pub kubelet: PathBuf,
-    pub manifests: PathBuf,
-    pub pod_logs: PathBuf,
-    pub container_logs: PathBuf,
-    pub containerd_root: PathBuf,
-    pub containerd_state: PathBuf,
-    pub registries: PathBuf,
-    pub cdi: PathBuf,
-    pub cni_conf: PathBuf,
-    pub cni_state: PathBuf,
-    pub cni_bin: PathBuf,
-    pub socket: PathBuf,
+pub const CNI_BIN: &str = "/opt/cni/bin";
+pub const CRI_SOCKET: &str = "/run/containerd/containerd.sock";
+
+/// A directory with a node's state.
+#[derive(Clone, Copy)]
+pub struct StateDir {
+    /// The standard path, at which the node's daemons find it.
+    pub path: &'static str,
+    /// Its place on the host, relative to the node's directory.
+    pub on_host: &'static str,
 }
 
-impl Layout {
-    /// The standard paths, as seen inside a node.
-    pub fn standard() -> Self {
-        Self {
-            kubelet: "/var/lib/kubelet".into(),
-            manifests: "/etc/kubernetes/manifests".into(),
-            pod_logs: "/var/log/pods".into(),
-            container_logs: "/var/log/containers".into(),
-            containerd_root: "/var/lib/containerd".into(),
-            containerd_state: "/run/containerd".into(),
-            registries: "/etc/containerd/certs.d".into(),
-            cdi: "/etc/cdi".into(),
-            cni_conf: "/etc/cni/net.d".into(),
-            cni_state: "/var/lib/cni/networks".into(),
-            cni_bin: "/opt/cni/bin".into(),
-            socket: "/run/containerd/containerd.sock".into(),
-        }
-    }
-
-    /// The directories that hold the node's state.
-    pub fn dirs(&self) -> [&PathBuf; 10] {
-        [
-            &self.kubelet,
-            &self.manifests,
-            &self.pod_logs,
-            &self.container_logs,
-            &self.containerd_root,
-            &self.containerd_state,
-            &self.registries,
-            &self.cdi,
-            &self.cni_conf,
-            &self.cni_state,
-        ]
-    }
-}
+pub const KUBELET: StateDir = StateDir { path: "/var/lib/kubelet", on_host: "kubelet" };
+pub const MANIFESTS: StateDir = StateDir { path: "/etc/kubernetes/manifests", on_host: "manifests" };
+pub const POD_LOGS: StateDir = StateDir { path: "/var/log/pods", on_host: "pod-logs" };
+pub const CONTAINER_LOGS: StateDir = StateDir { path: "/var/log/containers", on_host: "container-logs" };
+pub const CONTAINERD_ROOT: StateDir = StateDir { path: "/var/lib/containerd", on_host: "containerd/root" };
+pub const CONTAINERD_STATE: StateDir = StateDir { path: "/run/containerd", on_host: "containerd/state" };
+pub const REGISTRIES: StateDir = StateDir { path: "/etc/containerd/certs.d", on_host: "certs.d" };
+pub const CDI: StateDir = StateDir { path: "/etc/cdi", on_host: "cdi" };
+pub const CNI_CONF: StateDir = StateDir { path: "/etc/cni/net.d", on_host: "cni/net.d" };
+pub const CNI_STATE: StateDir = StateDir { path: "/var/lib/cni/networks", on_host: "cni/state" };
+pub const STATE_DIRS: [StateDir; 10] = [
+    KUBELET,
+    MANIFESTS,
+    POD_LOGS,
+    CONTAINER_LOGS,
+    CONTAINERD_ROOT,
+    CONTAINERD_STATE,
+    REGISTRIES,
+    CDI,
+    CNI_CONF,
+    CNI_STATE,
+];
 
 /// Whether a host mount at this path would hide the node's own files, or be subject to their garbage collection.
 pub fn is_reserved(path: &Path) -> bool {
-    let layout = Layout::standard();
     let whole = ["/proc", "/sys", "/dev", "/var/run/containerd", "/var/lib/kubelet/pods", HOST].map(Path::new);
-    let collected = [&layout.containerd_root, &layout.containerd_state, &layout.pod_logs, &layout.container_logs];
-    let mut trees = whole.into_iter().chain(collected.map(PathBuf::as_path));
+    let collected = [CONTAINERD_ROOT, CONTAINERD_STATE, POD_LOGS, CONTAINER_LOGS].map(|dir| Path::new(dir.path));
+    let mut trees = whole.into_iter().chain(collected);
     let programs = SYSTEM.into_iter().flat_map(|dir| [PathBuf::from(dir), format!("/usr{dir}").into()]);
-    let state = layout.dirs().into_iter().filter(|dir| **dir != layout.manifests).cloned();
+    let state = STATE_DIRS.iter().filter(|dir| dir.path != MANIFESTS.path).map(|dir| dir.path.into());
     trees.any(|tree| path.starts_with(tree) || tree.starts_with(path))
         || programs.chain(state).any(|dir| dir.starts_with(path))
 }

@@ -17,10 +17,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
 use crate::config::NodeSettings;
-use crate::node_config::{self, Layout};
-use crate::node_layout::{HOST, READY, SYSTEM};
+use crate::node_layout::{CNI_BIN, CONTAINERD_STATE, HOST, READY, STATE_DIRS, SYSTEM};
 use crate::node_programs::program_dirs;
-use crate::{data_dir, node_cgroup};
+use crate::{data_dir, node_cgroup, node_config};
 
 /// The host's configuration that those programs need. The rest of `/etc` is not visible in nodes.
 const SYSTEM_CONFIG: [&str; 17] = [
@@ -82,12 +81,10 @@ pub(crate) fn run_init(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
 }
 
 fn prepare_directories(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
-    let layout = Layout::on_host(node);
+    let state = node.dir.join(CONTAINERD_STATE.on_host);
     // containerd's state directory is in /run on a real node, so it must start empty.
-    data_dir::remove(&layout.containerd_state)?;
-    [node.dir.join("root/.host"), layout.containerd_state, cluster.dir.join("volumes")]
-        .iter()
-        .try_for_each(fs::create_dir_all)?;
+    data_dir::remove(&state)?;
+    [node.dir.join("root/.host"), state, cluster.dir.join("volumes")].iter().try_for_each(fs::create_dir_all)?;
     for daemon in LOGGED {
         fs::File::options().create(true).append(true).mode(0o644).open(cluster.log(&node.unit(daemon)))?;
     }
@@ -178,15 +175,15 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
         ("/run/coxswain-volumes".into(), Entry::Link(cluster.volumes())),
     ];
     let mut mounts = vec![
-        (Layout::standard().cni_bin, overlay(node, "cni", &plugins)?),
+        (PathBuf::from(CNI_BIN), overlay(node, "cni", &plugins)?),
         // The node's daemons read their configuration and credentials from the cluster's directory.
         (cluster.dir.clone(), bind(&cluster.dir, MsFlags::empty())?),
         (cluster.dir.join("nodes"), tmpfs("755")),
         (node.dir.clone(), bind(&node.dir, MsFlags::empty())?),
         (cluster.volumes(), bind(cluster.dir.join("volumes"), MsFlags::MS_REC)?),
     ];
-    for (target, source) in Layout::standard().dirs().into_iter().zip(Layout::on_host(node).dirs()) {
-        mounts.push((target.clone(), bind(source, MsFlags::MS_REC)?));
+    for dir in STATE_DIRS {
+        mounts.push((dir.path.into(), bind(node.dir.join(dir.on_host), MsFlags::MS_REC)?));
     }
     for daemon in LOGGED {
         let log = bind(cluster.log(&node.unit(daemon)), MsFlags::MS_RDONLY)?;

@@ -130,7 +130,7 @@ fn query(server: Ipv4Addr) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_pressures_that_hold_are_reported() {
+    fn only_true_pressure_conditions_are_reported() {
         let conditions = [("Ready", "True"), ("DiskPressure", "True"), ("MemoryPressure", "False")]
             .map(|(name, status)| serde_json::json!({"type": name, "status": status}));
         assert_eq!(super::pressures(&serde_json::json!({"status": {"conditions": conditions}})), ["DiskPressure"]);

@@ -11,7 +11,7 @@ use host_setup::daemon_flags;
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
 use crate::host::which;
-use crate::node_config::Layout;
+use crate::node_layout::{CNI_CONF, CNI_STATE, KUBELET};
 use crate::node_programs::runtime_dir;
 use crate::unit::{Namespaces, SUPERVISOR, Unit};
 use crate::{forward, security};
@@ -87,10 +87,9 @@ pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
 
 /// The Kubernetes daemons of a node.
 pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
-    let layout = Layout::standard();
-    let mut all = vec![kubelet(cluster, node, &layout)];
+    let mut all = vec![kubelet(cluster, node)];
     all.extend(cluster.has(BuiltIn::Proxy).then(|| proxy(cluster, node)));
-    all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node, &layout)));
+    all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node)));
     let needs_announcer = cluster.has(BuiltIn::LoadBalancer) && !cluster.has(BuiltIn::Podnet);
     all.extend(needs_announcer.then(|| load_balancer(cluster, node)));
     all
@@ -163,10 +162,10 @@ fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
     values.into_iter().flat_map(both_cases).collect()
 }
 
-pub fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
+pub fn kubelet(cluster: &Cluster, node: &Node) -> Unit {
     versioned(cluster, node_unit(cluster, node, "kubelet"))
         .flags(cluster.flags().kubelet(&node.name, &cluster.node_ips(node), &node.dir.join("kubelet.yaml")))
-        .flag("root-dir", &layout.kubelet)
+        .flag("root-dir", KUBELET.path)
 }
 
 pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
@@ -178,11 +177,11 @@ pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
     }
 }
 
-pub fn podnet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
+pub fn podnet(cluster: &Cluster, node: &Node) -> Unit {
     node_unit(cluster, node, "kube-podnet")
         .flags(cluster.flags().podnet(&node.name, node.address.into(), None))
-        .flag("cni-conf-dir", &layout.cni_conf)
-        .flag("cni-state-dir", &layout.cni_state)
+        .flag("cni-conf-dir", CNI_CONF.path)
+        .flag("cni-state-dir", CNI_STATE.path)
 }
 
 /// Announces the addresses of LoadBalancer Services under another CNI plugin.

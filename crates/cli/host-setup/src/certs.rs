@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_good_is_kept_and_what_is_due_is_renewed() {
+    fn valid_certificates_are_kept_and_due_ones_are_renewed() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a date");
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_its_key_is_issued_anew_and_an_authority_is_not() {
+    fn a_certificate_without_its_key_is_reissued_but_a_ca_is_not() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_the_same_however_it_is_spelt() {
+    fn addresses_are_compared_in_canonical_form() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         let cluster = Cluster { extra_names: vec!["FD00:0::01".into()], ..cluster() };
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_certificate_hides_no_other() {
+    fn an_invalid_certificate_does_not_hide_the_others() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);

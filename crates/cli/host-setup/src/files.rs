@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_leads_to_a_device_is_not_replaced() {
+    fn a_link_to_a_device_is_not_replaced() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("out");
         std::os::unix::fs::symlink("/dev/null", &path).expect("writable");

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_speaks_for_its_own_dns_only() {
+    fn a_host_sets_only_its_own_dns_readiness() {
         let host = crate::config::tests::host(true);
         let one = |address: &str, ready: bool| json!({"addresses": [address], "conditions": {"ready": ready}});
         let own = host.address().ip().to_string();

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_is_always_that_of_the_first_and_no_stage_is_left_out() {
+    fn the_key_belongs_to_the_first_ca_and_no_stage_can_be_skipped() {
         let now = Timestamp::UNIX_EPOCH;
         let old = pki::Authority::create("old", now).expect("made");
         let mut state = Files::from([(BUNDLE.to_owned(), old.cert_pem), (KEY.to_owned(), old.key_pem)]);

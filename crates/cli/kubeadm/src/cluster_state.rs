@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_that_have_gone_are_remembered_until_they_are_back() {
+    fn removed_servers_are_remembered_until_they_rejoin() {
         let with = |all: &[u8]| ClusterState {
             servers: all.iter().map(|last| (last.to_string(), at(*last))).collect(),
             ..ClusterState::default()
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_founding_is_a_restore() {
+    fn only_a_later_epoch_is_a_restore() {
         let [old, new] = ["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.5Z"]
             .map(|epoch| ClusterState { epoch: epoch.into(), ..ClusterState::default() });
         assert!(new.is_restored_since(&old) && !old.is_restored_since(&new) && !new.is_restored_since(&new));

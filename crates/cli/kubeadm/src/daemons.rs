@@ -293,7 +293,7 @@ mod tests {
     use crate::config::tests::host;
 
     #[test]
-    fn what_is_added_replaces_ours_and_is_one_word() {
+    fn extra_args_replace_our_flags_and_contain_no_whitespace() {
         let with = |name: &str, value: &str| {
             let mut host = host(true);
             host.cluster.api_server.extra_args.push(Arg { name: name.into(), value: value.into() });
@@ -383,21 +383,21 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_the_kubelets_authentication_leaves_the_rest() {
+    fn partial_kubelet_authentication_settings_keep_the_other_defaults() {
         let mut host = host(false);
         host.kubelet["authentication"] = json!({"webhook": {"cacheTTL": "1m"}});
         assert!(kubelet_configuration(&host)["authentication"]["x509"]["clientCAFile"].is_string());
     }
 
     #[test]
-    fn a_field_without_a_value_leaves_ours() {
+    fn a_field_without_a_value_keeps_our_default() {
         let mut given = host(false);
         given.kubelet["clusterDNS"] = Value::Null;
         assert_eq!(kubelet_configuration(&given), kubelet_configuration(&host(false)));
     }
 
     #[test]
-    fn the_kubelet_asks_for_no_certificate_itself() {
+    fn the_kubelet_requests_no_certificate_itself() {
         let mut given = host(true);
         given.kubelet["serverTLSBootstrap"] = true.into();
         assert_eq!(kubelet_configuration(&given), kubelet_configuration(&host(true)));

@@ -5,6 +5,7 @@
 //! - [`cluster`] reports the faults that `coxswain why` finds in the cluster itself.
 
 mod cluster;
+mod cni;
 mod credentials;
 mod disk;
 pub mod dns;
@@ -368,7 +369,7 @@ fn programs(host: &Host) -> anyhow::Result<String> {
     let missing = ["iptables-restore", "nft"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
     // Another network add-on installs its own plugins.
     let socket = (!host.cluster.podnet.is_off()).then_some(host.local.node_registration.cri_socket.as_str());
-    let plugins = host_setup::cni::problem(&socket.map(runtime::cni_dirs).unwrap_or_default());
+    let plugins = cni::problem(&socket.map(runtime::cni_dirs).unwrap_or_default());
     fail_on_any(missing.map(|name| format!("{name} is missing")).chain(plugins), "all required programs are installed")
 }
 

@@ -76,7 +76,7 @@ mod tests {
     use crate::config::tests::host;
 
     #[test]
-    fn it_is_where_flags_and_fields_put_it() {
+    fn flags_and_fields_override_the_health_address() {
         let mut host = host(true);
         host.kubelet["healthzPort"] = 7.into();
         for (name, args, expected) in [

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn phases_are_skipped_by_name_and_no_step_tells_a_secret() {
+    fn phases_are_skipped_by_name_and_no_step_prints_a_secret() {
         let plan = init(&host(true));
         assert!(plan.0.iter().flat_map(|(_, steps)| steps).all(|step| !step.to_string().contains("sesame")));
         let plan = plan

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_anothers_by_the_list_of_servers_or_else_by_the_node() {
+    fn a_reused_name_is_detected_from_the_server_list_or_else_the_node() {
         let host = crate::config::tests::host(true);
         let (own, other) = (host.address(), SocketAddr::from(([192, 0, 2, 201], 6443)));
         let node = |at: SocketAddr| json!({"status": {"addresses": [{"type": "InternalIP", "address": at.ip()}]}});

@@ -54,7 +54,7 @@ fn daemon_keys(node: &Value, now: Timestamp) -> Option<&str> {
 fn kept_keys(nodes: &[Value], removed: &str, now: Timestamp) -> anyhow::Result<String> {
     let (mut kept, mut unknown) = (Vec::new(), Vec::new());
     for node in nodes.iter().filter(|node| node["metadata"]["deletionTimestamp"].is_null()) {
-        match (node["metadata"]["name"].as_str().unwrap_or_default(), daemon_keys(node, now)) {
+        match (api::meta::name(node), daemon_keys(node, now)) {
             (name, _) if name == removed => {}
             (_, Some(keys)) => kept.push(keys),
             (name, None) => unknown.push(name),
@@ -74,7 +74,7 @@ pub fn begin(api: &Api, name: &str) -> anyhow::Result<()> {
     let users = [format!("system:node:{name}"), format!("coxswain:expired-node:{name}")];
     for request in api.list(SIGNING_REQUESTS)? {
         if users.iter().any(|user| request["spec"]["username"] == *user) {
-            api.delete(&format!("{SIGNING_REQUESTS}/{}", request["metadata"]["name"].as_str().unwrap_or_default()))?;
+            api.delete(&format!("{SIGNING_REQUESTS}/{}", api::meta::name(&request)))?;
         }
     }
     wake_kube_certs(api)

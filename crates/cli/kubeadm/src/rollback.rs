@@ -184,7 +184,7 @@ fn unsupported_volumes(api: &Api, node: &str) -> anyhow::Result<Vec<String>> {
     for pod in api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))? {
         let namespace = pod["metadata"]["namespace"].as_str().unwrap_or_default();
         for volume in each(&pod["spec"]["volumes"]) {
-            let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+            let name = api::meta::name(&pod);
             let ephemeral = volume.get("ephemeral").and(volume["name"].as_str()).map(|own| format!("{name}-{own}"));
             let claim = match volume["persistentVolumeClaim"]["claimName"].as_str().or(ephemeral.as_deref()) {
                 Some(claim) => api.find(&format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{claim}"))?,

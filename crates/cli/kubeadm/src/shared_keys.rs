@@ -39,7 +39,7 @@ pub fn encrypt(name: &str, files: &Files, secret_key: &str) -> Value {
 }
 
 pub fn decrypt(secret: &Value, secret_key: &str) -> anyhow::Result<Files> {
-    let name = secret["metadata"]["name"].as_str().unwrap_or_default();
+    let name = api::meta::name(secret);
     let mut data = BASE64_STANDARD.decode(secret["data"]["files"].as_str().unwrap_or_default())?;
     let (nonce, ciphertext) =
         data.split_first_chunk_mut().with_context(|| format!("Secret kube-system/{name} is empty or truncated"))?;
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_its_key_opens_a_secret_under_its_name() {
+    fn a_secret_decrypts_only_with_its_key_and_its_name() {
         let files = Files::from([("a".to_owned(), "b".to_owned())]);
         let mut ciphertext = encrypt("s", &files, "k");
         assert_eq!(decrypt(&ciphertext, "k").ok(), Some(files));

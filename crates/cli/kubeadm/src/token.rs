@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_the_token_cannot_slip_in_an_authority_beside_the_pinned_one() {
+    fn a_token_holder_cannot_add_a_ca_beside_the_pinned_one() {
         let [own, other] =
             ["a", "b"].map(|name| pki::Authority::create(name, Timestamp::UNIX_EPOCH).expect("made").cert_pem);
         let (token, both) = (Token::generate(), format!("{other}{own}"));

@@ -1,6 +1,6 @@
 //! A host mount: `HOST_PATH[:NODE_PATH][:ro]`.
 
-use std::path::{Component, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ impl FromStr for Mount {
             );
         }
         if crate::node_layout::is_reserved(&target) {
-            let fix = if target == crate::node_layout::Layout::standard().registries {
+            let fix = if target == Path::new(crate::node_layout::REGISTRIES.path) {
                 "set `registries` in a Coxswain config, or pass --registry-mirror"
             } else {
                 "use a path below /mnt"

@@ -136,9 +136,9 @@ impl Kubelets {
             let (from_source, to_source) = io::split(self.open(source).await?);
             let (from_target, mut to_target) = io::split(self.open(target).await?);
             to_target.write_all(list).await?;
-            let unreachable = |end: &Endpoint<'_>| format!("lost the connection to node {}", end.node);
-            let sent = async { relay(from_source, to_target, |_| ()).await.with_context(|| unreachable(source)) };
-            let received = async { relay(from_target, to_source, show).await.with_context(|| unreachable(target)) };
+            let lost = |end: &Endpoint<'_>| format!("lost the connection to node {}", end.node);
+            let sent = async { relay(from_source, to_target, |_| ()).await.with_context(|| lost(source)) };
+            let received = async { relay(from_target, to_source, show).await.with_context(|| lost(target)) };
             let (sent, mut received) = tokio::try_join!(sent, received)?;
             received.messages.extend(sent.messages);
             Ok(received)

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_holds_a_key_of_this_cluster_is_moved() -> anyhow::Result<()> {
+    fn only_backups_with_a_key_of_this_cluster_are_moved() -> anyhow::Result<()> {
         let (dir, [key, foreign]) = (tempfile::tempdir()?, ["k", "f"].map(|letter| letter.repeat(MIN_KEY_BYTES)));
         for (name, text) in [("own.tar", &key), ("set/pki/ca.key", &key), ("other-cluster.tar", &foreign)] {
             files::write(&dir.path().join(name), &format!("header\0{text}\0"), files::PRIVATE)?;

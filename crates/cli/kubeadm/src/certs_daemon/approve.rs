@@ -54,7 +54,7 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
         let Some(why) = approver.approves(&request) else { continue };
         request["status"]["conditions"] =
             json!([{"type": "Approved", "status": "True", "reason": "AutoApproved", "message": why}]);
-        let name = request["metadata"]["name"].as_str().unwrap_or_default();
+        let name = api::meta::name(&request);
         match api.put(&format!("{SIGNING_REQUESTS}/{name}/approval"), &request) {
             Ok(_) => tracing::info!(name, why, "approved CertificateSigningRequest"),
             // Usually another control-plane node approved it first. Otherwise the next reconcile retries.
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_serves_under_no_name_of_others() {
+    fn a_serving_certificate_with_the_sans_of_others_is_not_approved() {
         let serving = |name: &str, host: &str, expected| {
             check(
                 &format!("{NODE}{name}"),
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_certificate_of_a_node_brings_it_back() {
+    fn only_a_nodes_last_expired_certificate_can_be_renewed() {
         check("coxswain:expired-node:w", KUBELET_CLIENT, &node("w"), true);
         check("coxswain:expired-node:w", KUBELET_CLIENT, &node("x"), false);
         check("coxswain:expired-node:x", KUBELET_CLIENT, &node("x"), false);

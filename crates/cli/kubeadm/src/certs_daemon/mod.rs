@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewals_that_do_not_help_become_rarer() {
+    fn renewals_that_are_immediately_due_again_back_off() {
         let (written, none) = ([PathBuf::from("kubelet.crt")], Duration::ZERO);
         assert_eq!([none, RETRY_FIRST].map(|last| next_pause(last, &written, none)), [RETRY_FIRST, RETRY_FIRST * 2]);
         assert_eq!([next_pause(RETRY_MAX, &written, RESYNC_PERIOD), next_pause(RETRY_MAX, &[], none)], [none; 2]);

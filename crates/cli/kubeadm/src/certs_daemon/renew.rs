@@ -149,7 +149,7 @@ fn request_certificate(
         metadata["annotations"] = json!({CURRENT_CERTIFICATE: current});
     }
     let created = api.post(SIGNING_REQUESTS, &json!({"metadata": metadata, "spec": spec}))?;
-    let name = created["metadata"]["name"].as_str().unwrap_or_default();
+    let name = api::meta::name(&created);
     let status = system::retry(CSR_TIMEOUT, || {
         let mut now = api.get(&format!("{SIGNING_REQUESTS}/{name}"))?;
         let is_over =

@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_control_plane_comes_back_only_as_one_and_at_its_address() {
+    fn a_control_plane_name_is_reused_only_with_the_same_role_and_address() {
         for (is_control_plane, last, expected) in [(true, 1_u8, false), (true, 2, true), (false, 1, true)] {
             let servers = config::Servers::from([("a".to_owned(), ([192, 0, 2, last], 6443).into())]);
             assert_eq!(displaces(&config::tests::host(is_control_plane), &servers), expected);

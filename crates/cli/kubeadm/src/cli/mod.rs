@@ -416,7 +416,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_were_written_for_upstream_are_taken() {
+    fn upstreams_command_lines_are_accepted() {
         for line in [
             "init --kubernetes-version v1.36.1 --skip-phases=addon/kube-proxy --upload-certs=True --token-ttl 0 --v=5",
             "init phase certs apiserver --apiserver-cert-extra-sans a --cert-dir /x",
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_certificates_has_a_dry_run() {
+    fn commands_that_change_certificates_have_a_dry_run() {
         for [command, what] in [["renew", "all"], ["rotate-ca", "trust"]] {
             assert!(Cli::read(["kubeadm", "certs", command, what, "--dry-run"]).is_ok(), "{command}");
         }

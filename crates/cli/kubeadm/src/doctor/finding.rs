@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_has_its_own_fix_or_the_usual_one() {
+    fn a_failure_has_its_own_fix_or_the_default() {
         let fix =
             |error| Finding::of(Err(error)).render("Store", "usual").lines().last().map(|it| it.trim().to_owned());
         assert_eq!(fix(anyhow::anyhow!("down")).as_deref(), Some("fix: usual"));

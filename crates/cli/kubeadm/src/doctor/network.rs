@@ -7,7 +7,7 @@ use host_setup::built_ins::Dns;
 use host_setup::{files, system};
 
 use super::finding::Finding;
-use super::{fail_on_any, sysctl};
+use super::{cni, fail_on_any, sysctl};
 use crate::config::Host;
 use crate::runtime;
 
@@ -47,7 +47,7 @@ pub fn cni(host: &Host) -> anyhow::Result<String> {
     let args = system::arguments("kube-podnet").unwrap_or_default();
     let words = Vec::from_iter(args.iter().flat_map(|arg| arg.splitn(2, '=')));
     let dir = words.windows(2).rfind(|pair| pair[0] == "--cni-conf-dir").map_or("/etc/cni/net.d", |pair| pair[1]);
-    let conflicts = host_setup::cni::overridden(Path::new(dir)).into_iter();
+    let conflicts = cni::overridden(Path::new(dir)).into_iter();
     fail_on_any(
         conflicts
             .map(|path| format!("{} conflicts with kube-podnet: its pods would bypass NetworkPolicy", path.display())),
@@ -65,12 +65,10 @@ pub fn cni_plugins(host: &Host) -> anyhow::Result<String> {
     if searched.is_empty() {
         return Ok("skipped: the runtime does not report its plugin directories".to_owned());
     }
-    let file = host_setup::cni::configurations(dir.as_ref())
-        .min()
-        .with_context(|| format!("{dir} has no CNI configuration"))?;
+    let file = cni::configurations(dir.as_ref()).min().with_context(|| format!("{dir} has no CNI configuration"))?;
     let (shown, dirs) = (file.display(), searched.join(", "));
     let config = serde_json::from_str(&files::text(&file)?).with_context(|| format!("{shown} is not valid JSON"))?;
-    let missing = host_setup::cni::missing_plugins(&config, &searched).into_iter();
+    let missing = cni::missing_plugins(&config, &searched).into_iter();
     fail_on_any(
         missing.map(|name| format!("{shown} needs {name}, which the runtime does not find in {dirs}")),
         format!("the plugins of {shown} are in {dirs}"),

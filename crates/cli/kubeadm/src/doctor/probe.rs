@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use api::meta;
 use host_setup::rest::Api;
 use host_setup::system::in_parallel;
 use jiff::Timestamp;
@@ -173,7 +174,7 @@ impl Run {
         let api = self.api.with_timeout(Duration::from_secs(seconds) + LOOKUP);
         let created = api.post(&self.path(&format!("pods?timeout={seconds}s")), &manifest);
         let object = created.map_err(|error| Rejection::of(&format!("{error:#}")))?;
-        Ok(Probe { node: pod::name(node).to_owned(), state: pod::state(&object), object })
+        Ok(Probe { node: meta::name(node).to_owned(), state: pod::state(&object), object })
     }
 
     fn webhooks(&self) -> Vec<Value> {
@@ -190,7 +191,7 @@ impl Run {
             std::thread::sleep(POLL);
             let listed = self.api_until(deadline + TRAFFIC).list(&self.own_pods())?;
             for probe in probes.iter_mut().filter(|probe| is_starting(probe)) {
-                match listed.iter().find(|pod| pod::name(pod) == pod::name(&probe.object)) {
+                match listed.iter().find(|pod| meta::name(pod) == meta::name(&probe.object)) {
                     Some(pod) => (probe.state, probe.object) = (pod::state(pod), pod.clone()),
                     None => probe.state = State::NotRun("something deleted the pod".to_owned()),
                 }
@@ -292,7 +293,7 @@ impl Run {
             let all = api.list(&self.path(&format!("pods?labelSelector={LABEL}")))?;
             let old = all.iter().filter(|pod| pod::is_leftover(pod, Timestamp::now())).take(pod::MAX_NODES);
             let api = self.api_until(self.end - LOOKUP);
-            anyhow::Ok(in_parallel(old, |pod| api.delete(&self.path(&format!("pods/{}", pod::name(pod))))))
+            anyhow::Ok(in_parallel(old, |pod| api.delete(&self.path(&format!("pods/{}", meta::name(pod))))))
         };
         let deleted = std::thread::scope(|scope| {
             scope.spawn(delete_leftovers);

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chain_is_closed_only_if_no_new_connection_can_pass() {
+    fn a_chain_drops_all_only_if_no_new_connection_can_pass() {
         for (policy, rules, expected) in [
             ("drop", "", true),
             ("drop", "ct state established,related accept", true),

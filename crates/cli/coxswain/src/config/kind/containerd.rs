@@ -7,7 +7,7 @@ use serde_json::Value;
 use url::Host;
 
 use super::translation::{NOT_MOUNTED, Translation, source_of, take, text};
-use crate::node_layout::Layout;
+use crate::node_layout::REGISTRIES;
 use crate::registries::{self, Registry};
 
 /// The plugins that pull images in versions 2 and 3 of containerd's configuration.
@@ -20,7 +20,7 @@ pub fn apply(out: &mut Translation, path: &str, patch: &str) -> anyhow::Result<(
     take(&mut patch, "/version");
     for plugin in PLUGINS {
         let Some(section) = patch.pointer_mut(&format!("/plugins/{plugin}/registry")) else { continue };
-        if section["config_path"].as_str() == Layout::standard().registries.to_str() {
+        if section["config_path"] == REGISTRIES.path {
             take(section, "/config_path");
         }
         for (host, entry) in hosts(section, "mirrors") {

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_decision_against_the_pod_is_no_failure() {
+    fn a_denied_pod_is_skipped_and_other_errors_fail() {
         for (message, expected) in [
             (
                 "403 Forbidden: pods \"kubeadm-doctor-x7k2p\" is:\n\n no",

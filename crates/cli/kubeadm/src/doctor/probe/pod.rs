@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use api::meta::name;
 use api::selector::Selector;
 use host_setup::rest::{each, has_condition};
 use jiff::{SignedDuration, Timestamp};
@@ -16,10 +17,6 @@ pub const MAX_NODES: usize = 20;
 const SPARE_SECONDS: u64 = 30;
 /// A finished pod of another run is deleted only after this time, because that run may still read its status.
 const LEFTOVER_AGE: SignedDuration = SignedDuration::from_secs(30);
-
-pub fn name(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
-}
 
 /// Chooses Ready Linux nodes: this one, even if it is cordoned, and then the newest, which are the most likely to be broken.
 pub fn choose<'a>(nodes: &'a [Value], own: &str) -> Vec<&'a Value> {
