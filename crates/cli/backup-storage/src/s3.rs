@@ -95,7 +95,7 @@ impl Folder {
         Ok(response.with_context(|| format!("cannot download {name} from S3"))?.into_body().into_reader())
     }
 
-    fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
+    pub(crate) fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
         let url = self.bucket.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
         successful(self.agent.delete(url.as_str()).call()).with_context(|| format!("cannot delete {name} from S3"))
     }

@@ -21,8 +21,8 @@ pub struct Grace {
     grace_period: Option<u32>,
 }
 
-/// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns the warnings about hooks, containers
-/// and snapshots, or `None` if there is no cluster.
+/// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns the warnings about hooks,
+/// containers and snapshots, or `None` if there is no cluster.
 ///
 /// With `wipe`, it waits for pods only if `grace` is set.
 pub fn run(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {

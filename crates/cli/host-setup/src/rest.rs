@@ -114,7 +114,7 @@ impl Api {
         let within = |timeout| RUNTIME.block_on(async { tokio::time::timeout(timeout, answer).await });
         let Some(limit) = self.write_limit.as_ref().filter(|_| method != Method::GET) else {
             let late = |_| Err(anyhow::anyhow!("no answer in {:.0?}", self.timeout));
-            return blocking(self.timeout).unwrap_or_else(late).with_context(|| format!("{method} {path}"));
+            return within(self.timeout).unwrap_or_else(late).with_context(|| format!("{method} {path}"));
         };
         let (mut remaining, started) = (limit.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         let answer = (!remaining.is_zero()).then(|| within(MAX_WRITE_TIMEOUT.min(*remaining)).ok()).flatten();

@@ -1,7 +1,8 @@
 //! Creates, joins, upgrades and resets clusters on hosts with systemd, and renews their certificates.
 //!
 //! A command builds a list of idempotent steps (`plan`), which are printed or run (`step`). The programs and flags that
-//! a host runs are in one directory (`release`). The state that all hosts share is stored in the cluster (`cluster_state`).
+//! a host runs are in one directory (`release`). The state that all hosts share is stored in the cluster
+//! (`cluster_state`).
 
 mod addons;
 mod address_change;

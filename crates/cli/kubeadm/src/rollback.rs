@@ -74,7 +74,7 @@ pub fn check(previous: &Path, host: &Host, reverted: Option<&str>) -> anyhow::Re
     if !knows_moves {
         obstacles.extend(limited_images(Path::new(DEFAULT_PARENT)));
     }
-    let check_cluster = || {
+    let mut check_cluster = || {
         let (api, node) = (host.api()?, host.name());
         if !knows_moves {
             obstacles.extend(newer_volumes(&api, node));

@@ -102,7 +102,8 @@ pub struct Move<'a> {
 }
 
 impl<'a> Move<'a> {
-    /// `versions` are the cluster's and the target. Returns `None` without them, or if cluster and host are at the target.
+    /// `versions` are the cluster's and the target. Returns `None` without them, or if cluster and host are at the
+    /// target.
     pub fn plan(host: &'a dyn Host, versions: Option<[Version; 2]>) -> anyhow::Result<Option<Self>> {
         let Some([stored, target]) = versions else { return Ok(None) };
         let own = units::configured()?;

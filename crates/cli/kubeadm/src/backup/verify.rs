@@ -37,7 +37,7 @@ pub fn verify(backup: &Path) -> anyhow::Result<usize> {
 
 /// Checks a snapshot in the archive and returns its records, oldest first.
 pub(super) fn revisions(backup: &Path, name: &str) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
-    super::check_sum(backup, name)?;
+    super::verify_checksum(backup, name)?;
     let mut snapshot = Vec::new();
     super::entry(backup, name, |entry| Ok(entry.read_to_end(&mut snapshot)?))?;
     Ok(bolt::Database::open(snapshot.into())?.bucket("key")?)

@@ -18,7 +18,8 @@ const SPARE_SECONDS: u64 = 30;
 /// A finished pod of another run is deleted only after this time, because that run may still read its status.
 const LEFTOVER_AGE: SignedDuration = SignedDuration::from_secs(30);
 
-/// Chooses Ready Linux nodes: this one, even if it is cordoned, and then the newest, which are the most likely to be broken.
+/// Chooses Ready Linux nodes: this one, even if it is cordoned, and then the newest, which are the most likely to be
+/// broken.
 pub fn choose<'a>(nodes: &'a [Value], own: &str) -> Vec<&'a Value> {
     let is_usable = |node: &&Value| {
         let system = node["metadata"]["labels"]["kubernetes.io/os"].as_str().unwrap_or("linux");
