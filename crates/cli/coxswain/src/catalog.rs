@@ -107,14 +107,14 @@ impl Catalog {
     }
 
     /// Fails if a cluster in another directory has the name.
-    pub fn check_unused(&self, name: &str, dir: &Path) -> anyhow::Result<()> {
+    pub(crate) fn check_unused(&self, name: &str, dir: &Path) -> anyhow::Result<()> {
         let other = resolve(&self.directory(name));
         let is_taken = other != dir && other.join(crate::cluster::RECORD).exists();
         ensure!(!is_taken, "a cluster named {name} already exists in {}; choose another --name", other.display());
         Ok(())
     }
 
-    pub fn register(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    pub(crate) fn register(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let entry = self.0.join(&cluster.name);
         if resolve(&entry) == cluster.dir {
             return Ok(());
@@ -127,7 +127,7 @@ impl Catalog {
         linked.with_context(|| format!("failed to create {}", entry.display()))
     }
 
-    pub fn unregister(&self, cluster: &Cluster) {
+    pub(crate) fn unregister(&self, cluster: &Cluster) {
         let entry = self.0.join(&cluster.name);
         if fs::read_link(&entry).is_ok_and(|target| target == cluster.dir) {
             let _ = fs::remove_file(entry);

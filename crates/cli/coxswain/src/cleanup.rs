@@ -32,7 +32,7 @@ const DAEMONS: [&str; 9] = [
 const SHIM_SOCKETS: &str = "/run/containerd/s/";
 
 /// Kills every process of the nodes' pods.
-pub fn kill_containers(nodes: &[Node]) -> anyhow::Result<()> {
+pub(crate) fn kill_containers(nodes: &[Node]) -> anyhow::Result<()> {
     terminate(nodes, GRACE).map(drop)
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn terminate(nodes: &[Node], grace: Duration) -> anyhow::Result<bool>
 
 /// Stops daemons of the cluster that were started by hand. They have no PID file, so they are recognized by their
 /// flags.
-pub fn stop_stray_daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
+pub(crate) fn stop_stray_daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
     // Not the whole directory: it may also contain the directories of other clusters.
     let own = crate::data_dir::entries(&cluster.dir);
     terminate_all(grace, || all_processes().filter(|pid| is_daemon_of(&arguments(*pid), &own)).collect()).map(drop)
@@ -96,7 +96,7 @@ fn is_daemon_of(arguments: &[String], own: &[PathBuf]) -> bool {
 
 /// Stops the shims of the cluster's containerds, and removes their sockets. That includes the sockets of dead shims,
 /// whose names are the hash of containerd's address and the container's ID.
-pub fn kill_shims(cluster: &Cluster, nodes: &[Node]) {
+pub(crate) fn kill_shims(cluster: &Cluster, nodes: &[Node]) {
     let own = format!("{}/nodes/", cluster.dir.display());
     let mut sockets: Vec<PathBuf> = nodes.iter().flat_map(|node| known_sockets(&node.dir.join("containerd"))).collect();
     let find = || -> Vec<i32> { all_processes().filter(|pid| is_shim_of(*pid, &own)).collect() };
@@ -173,7 +173,7 @@ fn children(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Removes the nodes' cgroups, which must be empty of processes.
-pub fn remove_cgroups(nodes: &[Node]) -> anyhow::Result<()> {
+pub(crate) fn remove_cgroups(nodes: &[Node]) -> anyhow::Result<()> {
     for root in nodes.iter().flat_map(cgroup_roots) {
         remove_cgroup(&root)?;
     }

@@ -23,17 +23,17 @@ use crate::switches::Switches;
 pub use crate::topology::{MAX_NODES, SERVICE_CIDR, Store};
 use crate::{host, names};
 
-pub const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
-pub const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
-pub const DOMAIN: &str = "cluster.local";
+pub(crate) const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
+pub(crate) const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
+pub(crate) const DOMAIN: &str = "cluster.local";
 /// The address inside each node at which `hack/up` serves the test images.
 pub const REGISTRY: &str = "127.0.0.1:5000";
 /// The number of clusters with nodes that one host can have.
-pub const MAX_CLUSTERS: u8 = 64;
+pub(crate) const MAX_CLUSTERS: u8 = 64;
 /// The file name of the record.
-pub const RECORD: &str = "cluster.json";
+pub(crate) const RECORD: &str = "cluster.json";
 /// The format of the cluster directory. In version 1, nodes shared the host's filesystem.
-pub const FORMAT_VERSION: u32 = 2;
+pub(crate) const FORMAT_VERSION: u32 = 2;
 /// How long a command waits for another command, or the supervisor, to release the cluster.
 const LOCK_DEADLINE: Duration = Duration::from_secs(15);
 const LOCK_POLL: Duration = Duration::from_millis(10);
@@ -103,7 +103,7 @@ pub struct Node {
 
 impl Node {
     /// The number in the node's name.
-    pub fn number(&self) -> u8 {
+    pub(crate) fn number(&self) -> u8 {
         self.name.strip_prefix("node-").and_then(|number| number.parse().ok()).unwrap_or_default()
     }
 
@@ -165,7 +165,7 @@ impl Cluster {
     }
 
     /// Like [`Self::lock`], but returns `None` at once if the cluster is locked.
-    pub fn try_lock(dir: &Path) -> anyhow::Result<Option<fs::File>> {
+    pub(crate) fn try_lock(dir: &Path) -> anyhow::Result<Option<fs::File>> {
         let path = dir.join("lock");
         let failed = || format!("failed to lock {}", path.display());
         let file = fs::File::options().create(true).append(true).mode(0o600).open(&path).with_context(failed)?;
@@ -177,12 +177,12 @@ impl Cluster {
     }
 
     /// Whether the directory is still in format version 1.
-    pub fn is_legacy(&self) -> bool {
+    pub(crate) fn is_legacy(&self) -> bool {
         self.version.is_none()
     }
 
     /// False for a control-plane-only cluster.
-    pub fn has_nodes(&self) -> bool {
+    pub(crate) fn has_nodes(&self) -> bool {
         self.nodes > 0
     }
 
@@ -226,7 +226,7 @@ impl Cluster {
     }
 
     /// The address with this last byte on the bridge's network.
-    pub fn subnet_address(&self, last: u8) -> Ipv4Addr {
+    fn subnet_address(&self, last: u8) -> Ipv4Addr {
         self.subnet().network() | Ipv4Addr::new(0, 0, 0, last)
     }
 
@@ -262,7 +262,7 @@ impl Cluster {
     }
 
     /// The comma-separated address ranges for Services of type LoadBalancer.
-    pub fn balancer_addresses(&self) -> String {
+    pub(crate) fn balancer_addresses(&self) -> String {
         let (first, last) = (self.subnet_address(200), self.subnet_address(250));
         self.per_family(format!("{first}-{last}"), |prefix| {
             format!("{}-{}", prefix.address(first), prefix.address(last))
@@ -270,7 +270,7 @@ impl Cluster {
     }
 
     /// The pod network. It differs between clusters, because the host has routes to the pods of each.
-    pub fn pod_cidr(&self) -> Ipv4Net {
+    pub(crate) fn pod_cidr(&self) -> Ipv4Net {
         self.pod_subnet.unwrap_or_else(|| Ipv4Net::new_assert(Ipv4Addr::new(10, 244 - self.index, 0, 0), 16))
     }
 
@@ -307,7 +307,7 @@ impl Cluster {
     }
 
     /// Finds a node by name. The error lists the valid names.
-    pub fn find_node(&self, name: &str) -> anyhow::Result<Node> {
+    pub(crate) fn find_node(&self, name: &str) -> anyhow::Result<Node> {
         self.nodes().into_iter().find(|node| node.name == name).with_context(|| {
             let names = Vec::from_iter(self.nodes().into_iter().map(|node| node.name));
             format!("cluster {} has no node {name:?}; its nodes are [{}]", self.name, names.join(", "))
@@ -315,7 +315,7 @@ impl Cluster {
     }
 
     /// Adds a node with the lowest free number to the record.
-    pub fn add_node(&mut self) -> anyhow::Result<Node> {
+    pub(crate) fn add_node(&mut self) -> anyhow::Result<Node> {
         let number = self.removed_nodes.pop_first().unwrap_or(self.nodes + 1);
         ensure!(number <= MAX_NODES, "a cluster can have at most {MAX_NODES} nodes");
         self.nodes = self.nodes.max(number);
@@ -344,7 +344,7 @@ impl Cluster {
         self.dir.join("log").join(format!("{unit}.log"))
     }
 
-    pub fn pid_file(&self, unit: &str) -> PathBuf {
+    pub(crate) fn pid_file(&self, unit: &str) -> PathBuf {
         self.dir.join("run").join(format!("{unit}.pid"))
     }
 
@@ -362,7 +362,7 @@ impl Cluster {
     }
 
     /// The names and addresses that the cluster's certificates must cover.
-    pub fn pki_layout(&self) -> pki::layout::Cluster {
+    pub(crate) fn pki_layout(&self) -> pki::layout::Cluster {
         let nodes = self.nodes().into_iter();
         pki::layout::Cluster {
             name: "kubernetes".to_owned(),

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use nix::unistd::{Uid, User};
 
 /// The directories that are searched after `PATH`, which often lacks the `sbin` directories.
-pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const HOST_LOCK: &str = "/run/coxswain.lock";
 
 /// Serializes changes to state that all clusters of the host share, until the returned file is dropped.

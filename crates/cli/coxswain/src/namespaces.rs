@@ -19,7 +19,7 @@ fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 /// Runs `work` in a named network namespace. Sockets and processes that it creates stay in that namespace.
-pub fn in_network<T: Send>(name: &str, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+pub(crate) fn in_network<T: Send>(name: &str, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     let failed = || format!("failed to enter network namespace {name}");
     let namespace = File::open(Path::new(NAMESPACES).join(name)).with_context(failed)?;
     on_thread(|| setns(namespace, CloneFlags::CLONE_NEWNET).with_context(failed).and_then(|()| work()))

@@ -104,7 +104,7 @@ fn enable_ipv6(link: &str) -> anyhow::Result<()> {
 }
 
 /// Creates the bridge with the control plane's address, enables forwarding, and adds the firewall rules.
-pub fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
+pub(crate) fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
     let (_lock, bridge) = (lock_host()?, cluster.bridge());
     let other = other_owner(cluster)?;
     ensure!(other.is_none(), "the bridge {bridge} is in use (alias {:?}); stop its owner", other.unwrap_or_default());
@@ -163,7 +163,7 @@ fn for_each_rule(
 }
 
 /// Creates a node's network namespace with a link to the bridge, an address and a default route.
-pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+pub(crate) fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (_lock, ns, link, bridge) = (lock_host()?, &node.netns, &node.link, cluster.bridge());
     if !Path::new(NAMESPACES).join(ns).exists() {
         if !is_mounted()? {
@@ -213,7 +213,7 @@ pub(crate) fn route_pod_subnet(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Removes what [`ensure_node`] created.
-pub fn remove_node(node: &Node) -> anyhow::Result<()> {
+pub(crate) fn remove_node(node: &Node) -> anyhow::Result<()> {
     // The kernel removes the link with its namespace too, but asynchronously.
     if link_exists(&node.link) {
         let _ = ip(&format!("link delete {}", node.link));

@@ -8,7 +8,7 @@ use socket2::{Domain, Socket, Type};
 
 pub(crate) const APISERVER_PORT: u16 = 6443;
 /// The ports of kube-dns and kube-metrics, which run only in clusters with nodes.
-pub const ADDON_PORTS: [u16; 3] = [53, 9153, 4443];
+pub(crate) const ADDON_PORTS: [u16; 3] = [53, 9153, 4443];
 
 /// The TCP ports of one control plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,14 +22,14 @@ pub struct Ports {
 
 impl Ports {
     /// Upstream's ports. Store members are ten ports apart.
-    pub fn standard(members: u16) -> Self {
+    pub(crate) fn standard(members: u16) -> Self {
         let store =
             (0..members).map(|member| 2379 + 10 * member).map(|client| [client, client + 1, client + 2]).collect();
         Self { apiserver: APISERVER_PORT, controller_manager: 10257, scheduler: 10259, store }
     }
 
     /// Every port, in no particular order.
-    pub fn all_mut(&mut self) -> impl Iterator<Item = &mut u16> {
+    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut u16> {
         [&mut self.apiserver, &mut self.controller_manager, &mut self.scheduler]
             .into_iter()
             .chain(self.store.iter_mut().flatten())
@@ -39,7 +39,7 @@ impl Ports {
     ///
     /// The returned sockets are bound but do not listen. While they are open, the kernel assigns their ports to no other
     /// process, but a daemon that asks for one of them can listen on it. So clusters can start in parallel.
-    pub fn reserve(members: u16, previous: Option<Self>) -> anyhow::Result<(Self, Vec<Socket>)> {
+    pub(crate) fn reserve(members: u16, previous: Option<Self>) -> anyhow::Result<(Self, Vec<Socket>)> {
         let any = || Self { apiserver: 0, controller_manager: 0, scheduler: 0, store: vec![[0; 3]; members.into()] };
         let (mut ports, mut sockets) = (previous.unwrap_or_else(any), Vec::new());
         // The members of a replicated store have each other's peer URLs in their data.

@@ -27,7 +27,7 @@ pub struct Development<'a> {
 }
 
 /// Whether the last `up` ran all of its steps, and none of its writes is deferred.
-pub fn has_finished(cluster: &Cluster) -> bool {
+pub(crate) fn has_finished(cluster: &Cluster) -> bool {
     !cluster.dir.join(UNFINISHED).exists() && !deferred::is_pending(cluster)
 }
 

@@ -10,7 +10,7 @@ use crate::unit;
 
 /// Prints one line per step, and records the elapsed time.
 #[derive(Debug)]
-pub struct Steps {
+pub(crate) struct Steps {
     started: Instant,
     done: usize,
     total: usize,

@@ -25,9 +25,9 @@ pub(crate) const SUPERVISOR: &str = "supervisor";
 /// The interval at which commands check a condition that they wait for.
 pub const POLL: Duration = Duration::from_millis(10);
 /// How long a daemon may take to start.
-pub const START_DEADLINE: Duration = Duration::from_secs(120);
+pub(crate) const START_DEADLINE: Duration = Duration::from_secs(120);
 /// The number of log lines that are shown when a daemon fails.
-pub const LOG_TAIL: usize = 15;
+const LOG_TAIL: usize = 15;
 
 /// The namespaces that a unit runs in.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ impl Unit {
     }
 
     #[must_use]
-    pub fn in_namespaces(self, namespaces: Namespaces) -> Self {
+    pub(crate) fn in_namespaces(self, namespaces: Namespaces) -> Self {
         Self { namespaces, ..self }
     }
 
@@ -178,7 +178,7 @@ pub fn running(cluster: &Cluster, unit: &str) -> Option<i32> {
 }
 
 /// The host PID of a node's init process. Fails if the node is stopped.
-pub fn init_pid(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
+pub(crate) fn init_pid(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
     let pid = running(cluster, &node.unit("init")).filter(|pid| has_root(*pid));
     pid.with_context(|| format!("{} is not running; start it with `{}`", node.name, cluster.command("up")))
 }
@@ -189,12 +189,12 @@ fn has_root(pid: i32) -> bool {
 }
 
 /// Whether any unit of the cluster is running.
-pub fn any_running(cluster: &Cluster) -> bool {
+pub(crate) fn any_running(cluster: &Cluster) -> bool {
     recorded(cluster).iter().any(|unit| running(cluster, unit).is_some())
 }
 
 /// The units that exited without being stopped.
-pub fn crashed(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn crashed(cluster: &Cluster) -> Vec<String> {
     recorded(cluster).into_iter().filter(|unit| running(cluster, unit).is_none()).collect()
 }
 

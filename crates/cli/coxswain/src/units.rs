@@ -58,7 +58,7 @@ pub fn all(cluster: &Cluster) -> Vec<Unit> {
 }
 
 /// The process that restarts the other units.
-pub fn supervisor(cluster: &Cluster) -> Unit {
+pub(crate) fn supervisor(cluster: &Cluster) -> Unit {
     own_unit(cluster, SUPERVISOR, "internal-supervise")
 }
 
@@ -73,7 +73,7 @@ pub fn addons(cluster: &Cluster) -> Vec<Unit> {
 }
 
 /// The units of a node that must run before its kubelet, in start order.
-pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
+pub(crate) fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let init = own_unit(cluster, &node.unit("init"), "internal-init").arg(&node.name);
     let mut all = vec![init.in_namespaces(Namespaces::NodeInit(node.clone())), containerd(cluster, node)];
     all.extend(forward::is_needed(cluster, node).then(|| forwarder(cluster, node)));
@@ -86,7 +86,7 @@ pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
 }
 
 /// The Kubernetes daemons of a node.
-pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
+pub(crate) fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let mut all = vec![kubelet(cluster, node)];
     all.extend(cluster.has(BuiltIn::Proxy).then(|| proxy(cluster, node)));
     all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node)));
@@ -124,7 +124,7 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
     versioned(cluster, host_unit(cluster, "kube-apiserver")).flags(flags)
 }
 
-pub fn controller_manager(cluster: &Cluster) -> Unit {
+pub(crate) fn controller_manager(cluster: &Cluster) -> Unit {
     versioned(cluster, host_unit(cluster, "kube-controller-manager"))
         .flags(cluster.flags().controller_manager())
         .flag("secure-port", cluster.ports().controller_manager.to_string())

@@ -14,8 +14,8 @@ use serde_json::json;
 use crate::order::{Format, Pin, Signed};
 use crate::report::{Applied, Installation, Phase};
 
-pub const AGENT_UNIT: &str = "kube-fleet";
-pub const STEP_UNIT: &str = "kube-fleet-step";
+pub(crate) const AGENT_UNIT: &str = "kube-fleet";
+pub(crate) const STEP_UNIT: &str = "kube-fleet-step";
 /// The systemd units of the agent and of the step that it starts.
 pub const UNITS: [&str; 2] = [AGENT_UNIT, STEP_UNIT];
 
@@ -25,7 +25,7 @@ pub const DIR: &str = "/opt/coxswain/fleet";
 const TRUST: &str = "/opt/coxswain/fleet/trust.json";
 const STATE: &str = "/opt/coxswain/fleet/agent/state.json";
 /// Packages, named by their SHA-256.
-pub const PACKAGES: &str = "/opt/coxswain/fleet/agent/packages";
+pub(crate) const PACKAGES: &str = "/opt/coxswain/fleet/agent/packages";
 
 static LACKS_WIREGUARD: LazyLock<bool> =
     LazyLock::new(|| kernel::problems(&[Feature::Wireguard]).iter().any(|problem| problem.contains("wireguard")));
@@ -54,7 +54,7 @@ impl Trust {
         files::write(TRUST.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE)
     }
 
-    pub fn installation(&self, state: &State) -> Installation {
+    pub(crate) fn installation(&self, state: &State) -> Installation {
         let format = if self.package_dir.join("SHA256SUMS").exists() {
             Format::Tarball
         } else if Path::new("/var/lib/dpkg/info/coxswain.list").exists() {
@@ -117,6 +117,6 @@ impl State {
     }
 }
 
-pub fn is_step_active() -> anyhow::Result<bool> {
+pub(crate) fn is_step_active() -> anyhow::Result<bool> {
     Ok(!matches!(systemctl("show --value --property=ActiveState", &[STEP_UNIT])?.trim(), "inactive" | "failed"))
 }

@@ -105,7 +105,7 @@ impl Signed {
 /// A host refuses an order with a field that it does not know, because the field could restrict the order.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Order {
+pub(crate) struct Order {
     pub cluster: String,
     pub sequence: u64,
     /// No host starts its step after this time.
@@ -127,7 +127,7 @@ impl Order {
         self.hosts.get(node).filter(|member| member.id == id)
     }
 
-    pub fn packages(&self) -> &[Package] {
+    pub(crate) fn packages(&self) -> &[Package] {
         match &self.action {
             Action::Apply(change) => &change.packages,
             Action::Rollback { .. } | Action::Move { .. } | Action::Cancel => &[],
@@ -179,7 +179,7 @@ impl Change {
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Package {
+pub(crate) struct Package {
     pub format: Format,
     pub architecture: String,
     pub sha256: String,

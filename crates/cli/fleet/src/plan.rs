@@ -27,7 +27,7 @@ pub struct Plan {
 }
 
 /// Replaces control characters, because a node chooses the text of its report.
-pub fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
@@ -49,7 +49,7 @@ pub fn release(node: &Node) -> String {
     }
 }
 
-pub fn for_action(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
+pub(crate) fn for_action(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
     let mut plan = Plan::default();
     let encrypts = matches!(action, Action::Apply(Change { config: Some(config), .. }) if enables_wireguard(config));
     let mut rows = Vec::new();

@@ -53,7 +53,7 @@ pub struct Wanted {
 }
 
 /// Issues a leaf certificate, with a CA's key or through a CSR.
-pub type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
+pub(crate) type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
 
 impl Wanted {
     /// Adds the files that it writes to `written`. Kubeconfigs come first, because the node's own is used to request

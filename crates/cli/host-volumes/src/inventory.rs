@@ -17,12 +17,12 @@ pub const ORPHANED: &str = "Orphaned";
 /// The state of a PV whose directory does not exist.
 const MISSING: &str = "Missing";
 /// The state of a directory that a pod has mounted, although no PV was found for it.
-pub const IN_USE: &str = "InUse";
+const IN_USE: &str = "InUse";
 /// The state of a restored PV that is older than a move of its data.
 const STALE: &str = "Stale";
 
 /// Maps a node's name and a path in that node to the path on this host.
-pub type PathMap = Box<dyn Fn(&str, &Path) -> PathBuf>;
+pub(crate) type PathMap = Box<dyn Fn(&str, &Path) -> PathBuf>;
 
 /// The nodes that keep their volumes on this host.
 pub struct VolumeHost {

@@ -1,10 +1,10 @@
 //! Cluster backups. A backup is a tar file with a snapshot of the store, the keys that are needed to use it, the
 //! administrator's own files, and the configuration of the host that it was taken on.
 
-pub mod handover;
-pub mod job;
+pub(crate) mod handover;
+pub(crate) mod job;
 pub mod revoked;
-pub mod schedule;
+pub(crate) mod schedule;
 pub mod stopped;
 mod verify;
 

@@ -32,7 +32,7 @@ pub fn is_set() -> bool {
 }
 
 /// Returns the address at which the cluster was continued without this node.
-pub fn successor() -> Option<IpAddr> {
+pub(crate) fn successor() -> Option<IpAddr> {
     files::text(SUPERSEDED).ok()?.split_whitespace().find_map(|word| word.parse().ok())
 }
 
@@ -184,7 +184,7 @@ fn is_copy(host: &Host, others: &[IpAddr]) -> anyhow::Result<bool> {
 
 /// Fails if a restore on this host would fence a running cluster, or take its address. Its backup, which is of the host
 /// `saved`, lacks the nodes that joined later.
-pub fn before_restore(host: &Host, saved: &Host, old: &ClusterState) -> anyhow::Result<()> {
+pub(crate) fn before_restore(host: &Host, saved: &Host, old: &ClusterState) -> anyhow::Result<()> {
     let own = host.address().ip();
     let mut others = quorum::callers(own);
     others.extend(other_servers(host, old));
@@ -206,12 +206,12 @@ fn check_copy_address(host: &Host, saved: &Host) -> anyhow::Result<()> {
 }
 
 /// Whether the cluster of a backup has a quorum without this host.
-pub fn is_running(host: &Host, old: &ClusterState) -> bool {
+pub(crate) fn is_running(host: &Host, old: &ClusterState) -> bool {
     quorum::live_members(&other_servers(host, old)).is_some()
 }
 
 /// Fences the other control-plane nodes of the backup that this host has just restored, unless they have a quorum.
-pub fn after_restore(host: &Host, old: &ClusterState) -> anyhow::Result<()> {
+pub(crate) fn after_restore(host: &Host, old: &ClusterState) -> anyhow::Result<()> {
     let others = other_servers(host, old);
     if is_copy(host, &others)? {
         eprintln!(

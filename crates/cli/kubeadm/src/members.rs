@@ -43,7 +43,7 @@ pub fn address(member: &Member) -> Option<IpAddr> {
 /// A connection to the store that a control-plane node uses.
 pub struct Members(Client);
 
-pub fn is_at(member: &Member, host: &Host) -> bool {
+fn is_at(member: &Member, host: &Host) -> bool {
     member.peer_urls().contains(&peer_url(host))
 }
 

@@ -9,6 +9,6 @@
 pub mod fence;
 pub mod health;
 pub mod leases;
-pub mod quorum;
+pub(crate) mod quorum;
 pub mod quota;
-pub mod rebuild;
+pub(crate) mod rebuild;

@@ -9,7 +9,7 @@ use features::Version;
 const MAX_SHOWN: usize = 50;
 
 /// The affected objects, by the problem and its fix.
-pub type Findings = BTreeMap<String, Vec<String>>;
+pub(crate) type Findings = BTreeMap<String, Vec<String>>;
 
 /// The result of [`crate::Change::check`].
 #[derive(Debug, Default)]

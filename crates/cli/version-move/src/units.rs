@@ -92,7 +92,7 @@ pub fn switch(versions: Versions, restart: impl FnOnce(&[&'static str]) -> anyho
 }
 
 /// Fails if an installed release, to which the host is to be rolled back, does not support `version`.
-pub fn check_supported(release: &Path, version: Version) -> anyhow::Result<()> {
+pub(crate) fn check_supported(release: &Path, version: Version) -> anyhow::Result<()> {
     if version == Version::default() {
         return Ok(());
     }

@@ -31,7 +31,7 @@ pub struct Port {
 
 impl Port {
     /// Whether the host cannot listen on both ports at once.
-    pub fn conflicts_with(&self, other: &Self) -> bool {
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         let (a, b) = (self.host.ip(), other.host.ip());
         (self.protocol, self.host.port()) == (other.protocol, other.host.port())
             && (a == b || a.is_unspecified() || b.is_unspecified())

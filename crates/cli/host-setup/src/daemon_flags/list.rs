@@ -20,7 +20,7 @@ impl Flags {
     }
 
     /// Appends `--name`, without a value.
-    pub fn with_switch(mut self, name: &'static str) -> Self {
+    pub(crate) fn with_switch(mut self, name: &'static str) -> Self {
         self.0.push((name, None));
         self
     }

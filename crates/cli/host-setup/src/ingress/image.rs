@@ -12,7 +12,7 @@ pub const APPLIED: &str = "addons.coxswain.io/applied-image";
 const UNRECORDED: &str = "docker.io/library/traefik:v3.7.1";
 
 #[derive(Debug, PartialEq)]
-pub struct Choice {
+pub(crate) struct Choice {
     pub image: String,
     /// The value of [`APPLIED`].
     pub applied: String,

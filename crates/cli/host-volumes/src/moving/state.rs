@@ -15,7 +15,7 @@ use super::objects::{self, claim_key, claim_path, decode, find, step_finished, v
 use crate::inventory::VOLUMES;
 
 /// How long the controller manager may take to act.
-pub const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A write is repeated this often if the PV controller changes the PV meanwhile.
 const ATTEMPTS: usize = 10;
 /// Several heartbeats fit in [`moves::TAKEOVER_AFTER`].

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::output::Output;
 
 #[derive(Debug, clap::Subcommand)]
-pub enum Migrate {
+pub(crate) enum Migrate {
     /// List what would break or be lost by switching to Coxswain's images. Changes nothing; fails if there are blockers
     Check {
         /// Kubeconfig file used to connect to the API server

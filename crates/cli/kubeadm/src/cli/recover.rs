@@ -1,7 +1,7 @@
 //! `recover`: one subcommand for each disaster. Each can be run again after an interruption.
 
 mod leases;
-pub mod quorum;
+pub(crate) mod quorum;
 mod quota;
 mod worker;
 

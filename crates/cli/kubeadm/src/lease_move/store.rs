@@ -18,13 +18,13 @@ const CONCURRENT_WRITES: i64 = 256;
 const WRITES_PER_COMPACTION: i64 = 250_000;
 
 /// A transaction's change to the key that reserves a store for a Lease move.
-pub enum Claim {
+pub(crate) enum Claim {
     Keep,
     Set(String),
     Remove,
 }
 
-pub struct LeaseStore {
+pub(crate) struct LeaseStore {
     kv: KvClient,
     prefix: String,
     pub state: State,
@@ -92,7 +92,7 @@ impl LeaseStore {
         Ok(response.header().context("the store's response has no header")?.revision())
     }
 
-    pub fn delete_leases(&self) -> TxnOp {
+    pub(crate) fn delete_leases(&self) -> TxnOp {
         TxnOp::delete(self.key("leases/"), Some(DeleteOptions::new().with_prefix()))
     }
 
@@ -125,14 +125,14 @@ impl LeaseStore {
     }
 
     /// Returns the key of a Lease that was written after the marker.
-    pub async fn written_since_marker(&self) -> anyhow::Result<Option<String>> {
+    pub(crate) async fn written_since_marker(&self) -> anyhow::Result<Option<String>> {
         let newer = GetOptions::new().with_prefix().with_keys_only().with_min_mod_revision(self.marker_revision + 1);
         let found = self.get(self.key("leases/"), newer).await?;
         Ok(found.kvs().first().map(|kv| String::from_utf8_lossy(kv.key()).into_owned()))
     }
 
     /// Replaces this store's Leases with those of `source`, byte for byte. Returns their number.
-    pub async fn copy_from(&mut self, source: &Self) -> anyhow::Result<usize> {
+    pub(crate) async fn copy_from(&mut self, source: &Self) -> anyhow::Result<usize> {
         self.write(None, Claim::Keep, vec![self.delete_leases()]).await?;
         let (mut start, mut copied) = (self.key("leases/").into_bytes(), 0);
         loop {
@@ -150,7 +150,7 @@ impl LeaseStore {
     }
 
     /// Writes a scratch key until the store has reached `wanted`. A running etcd offers no other way.
-    pub async fn raise_revision(&mut self, wanted: i64) -> anyhow::Result<()> {
+    pub(crate) async fn raise_revision(&mut self, wanted: i64) -> anyhow::Result<()> {
         let (key, mut revision) = (self.key("leases-padding"), self.revision().await?);
         let mut compactable = revision;
         while revision < wanted {
