@@ -363,7 +363,7 @@ mod tests {
         assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["apiserver.crt"]);
         std::fs::write(dirs.certs.join("metrics.key"), b"junk\xff").expect("written above");
         std::fs::write(dirs.kubeconfigs.join("admin.conf"), b"junk\xff").expect("written above");
-        assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["metrics.crt", "admin.conf"]);
+        assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["admin.conf", "metrics.crt"]);
         ["ca.key", "metrics.key"]
             .iter()
             .try_for_each(|name| std::fs::remove_file(dirs.certs.join(name)))
