@@ -74,16 +74,17 @@ impl Folder {
         // Without this header, a refusal would show as a connection reset during the upload.
         let request = request.header("expect", "100-continue");
         match successful(request.send(File::open(file)?)) {
-            Ok(_) => ensure!(self.holds(name, file)?, "{name} in S3 differs from the uploaded file"),
+            Ok(_) => ensure!(self.has_same_content(name, file)?, "{name} in S3 differs from the uploaded file"),
             // An earlier attempt stored the file, and a retention policy forbids overwriting it.
             Err(error)
-                if rejection(&error).is_some_and(Rejection::is_policy) && self.holds(name, file).unwrap_or(false) => {}
+                if rejection(&error).is_some_and(Rejection::is_policy)
+                    && self.has_same_content(name, file).unwrap_or(false) => {}
             Err(error) => return Err(error.context(format!("cannot upload {name} to S3"))),
         }
         Ok(())
     }
 
-    fn holds(&self, name: &str, file: &Path) -> anyhow::Result<bool> {
+    fn has_same_content(&self, name: &str, file: &Path) -> anyhow::Result<bool> {
         Ok(sha256(self.get(name)?)?.as_ref() == sha256(File::open(file)?)?.as_ref())
     }
 
@@ -94,12 +95,7 @@ impl Folder {
         Ok(response.with_context(|| format!("cannot download {name} from S3"))?.into_body().into_reader())
     }
 
-    /// Deletes a file.
-    pub fn delete(&self, name: &str) -> anyhow::Result<()> {
-        self.send_delete(name).map(drop)
-    }
-
-    fn send_delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
+    pub(crate) fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
         let url = self.bucket.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
         successful(self.agent.delete(url.as_str()).call()).with_context(|| format!("cannot delete {name} from S3"))
     }
@@ -109,7 +105,7 @@ impl Folder {
     /// Versions and locks protect backups from this host, so they are left to the bucket's owner.
     pub fn prune(&self, name: &str) -> anyhow::Result<String> {
         let bucket = self.bucket.name();
-        match self.send_delete(name) {
+        match self.delete(name) {
             Ok(response) if response.headers().get("x-amz-delete-marker").is_some_and(|value| value == "true") => {
                 Ok(format!(
                     "marked {name} as deleted in bucket {bucket}, which keeps versions until a lifecycle rule expires them"

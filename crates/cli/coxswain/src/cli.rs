@@ -120,7 +120,7 @@ enum Command {
     #[command(subcommand)]
     Image(ImageCommand),
     /// List the built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
-    Volumes(host_setup::volumes::Volumes),
+    Volumes(host_volumes::Volumes),
     /// Explain why an object is broken, or scan a namespace or cluster for problems
     #[command(after_help = WHY_EXIT_CODES)]
     Why(Box<api_commands::Why>),
@@ -259,7 +259,7 @@ impl Cli {
             Command::Down { wipe, grace } => {
                 let dir = selector.directory()?;
                 let (config, warnings) = match Cluster::load(&dir)? {
-                    Some(cluster) => (kubeconfig::of(&cluster).ok(), down::run_with(&dir, wipe, grace)?),
+                    Some(cluster) => (kubeconfig::of(&cluster).ok(), down::run(&dir, wipe, grace)?),
                     None => {
                         eprintln!("{}", selector.not_found(&dir));
                         (None, None)
@@ -267,7 +267,7 @@ impl Cli {
                 };
                 let (found, warnings) = (warnings.is_some(), warnings.unwrap_or_default());
                 if let Some(config) = config.filter(|_| wipe) {
-                    up::undo(kubeconfig::remove(&config));
+                    up::warn_on_failure(kubeconfig::remove(&config));
                 }
                 let result = json!({"dir": dir, "stopped": found, "wiped": found && wipe, "warnings": warnings});
                 output.print(&result, "")?;

@@ -23,18 +23,17 @@ use crate::switches::Switches;
 pub use crate::topology::{MAX_NODES, SERVICE_CIDR, Store};
 use crate::{host, names};
 
-pub const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
-pub const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
-pub const DOMAIN: &str = "cluster.local";
-pub const APISERVER_PORT: u16 = crate::ports::APISERVER_PORT;
+pub(crate) const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
+pub(crate) const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
+pub(crate) const DOMAIN: &str = "cluster.local";
 /// The address inside each node at which `hack/up` serves the test images.
 pub const REGISTRY: &str = "127.0.0.1:5000";
 /// The number of clusters with nodes that one host can have.
-pub const MAX_CLUSTERS: u8 = 64;
+pub(crate) const MAX_CLUSTERS: u8 = 64;
 /// The file name of the record.
-pub const RECORD: &str = "cluster.json";
+pub(crate) const RECORD: &str = "cluster.json";
 /// The format of the cluster directory. In version 1, nodes shared the host's filesystem.
-pub const FORMAT_VERSION: u32 = 2;
+pub(crate) const FORMAT_VERSION: u32 = 2;
 /// How long a command waits for another command, or the supervisor, to release the cluster.
 const LOCK_DEADLINE: Duration = Duration::from_secs(15);
 const LOCK_POLL: Duration = Duration::from_millis(10);
@@ -89,7 +88,6 @@ pub struct Cluster {
     pub dir: PathBuf,
 }
 
-/// One node of a local cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub name: String,
@@ -105,7 +103,7 @@ pub struct Node {
 
 impl Node {
     /// The number in the node's name.
-    pub fn number(&self) -> u8 {
+    pub(crate) fn number(&self) -> u8 {
         self.name.strip_prefix("node-").and_then(|number| number.parse().ok()).unwrap_or_default()
     }
 
@@ -170,7 +168,7 @@ impl Cluster {
     }
 
     /// Like [`Self::lock`], but returns `None` at once if the cluster is locked.
-    pub fn try_lock(dir: &Path) -> anyhow::Result<Option<fs::File>> {
+    pub(crate) fn try_lock(dir: &Path) -> anyhow::Result<Option<fs::File>> {
         let path = dir.join("lock");
         let failed = || format!("failed to lock {}", path.display());
         let file = fs::File::options().create(true).append(true).mode(0o600).open(&path).with_context(failed)?;
@@ -182,24 +180,23 @@ impl Cluster {
     }
 
     /// Whether the directory is still in format version 1.
-    pub fn is_legacy(&self) -> bool {
+    pub(crate) fn is_legacy(&self) -> bool {
         self.version.is_none()
     }
 
     /// False for a control-plane-only cluster.
-    pub fn has_nodes(&self) -> bool {
+    pub(crate) fn has_nodes(&self) -> bool {
         self.nodes > 0
     }
 
     /// Whether a built-in is enabled. A cluster that an earlier release ran without kube-podnet has no load balancer.
     pub fn has(&self, built_in: BuiltIn) -> bool {
-        let can_announce = || self.has(BuiltIn::Podnet) || Switches::load(&self.dir).load_balancer;
-        !self.settings.disable.contains(&built_in) && (built_in != BuiltIn::LoadBalancer || can_announce())
-    }
-
-    /// Whether nodes run kube-proxy.
-    pub(crate) fn has_kube_proxy(&self) -> bool {
-        !Switches::load(&self.dir).no_proxy
+        match built_in {
+            BuiltIn::Proxy => !Switches::load(&self.dir).no_proxy,
+            _ if self.settings.disable.contains(&built_in) => false,
+            BuiltIn::LoadBalancer => self.has(BuiltIn::Podnet) || Switches::load(&self.dir).load_balancer,
+            _ => true,
+        }
     }
 
     /// Whether Traefik serves Ingresses and the Gateway API.
@@ -232,7 +229,7 @@ impl Cluster {
     }
 
     /// The address with this last byte on the bridge's network.
-    pub fn subnet_address(&self, last: u8) -> Ipv4Addr {
+    fn subnet_address(&self, last: u8) -> Ipv4Addr {
         self.subnet().network() | Ipv4Addr::new(0, 0, 0, last)
     }
 
@@ -268,7 +265,7 @@ impl Cluster {
     }
 
     /// The comma-separated address ranges for Services of type LoadBalancer.
-    pub fn balancer_addresses(&self) -> String {
+    pub(crate) fn balancer_addresses(&self) -> String {
         let (first, last) = (self.subnet_address(200), self.subnet_address(250));
         self.per_family(format!("{first}-{last}"), |prefix| {
             format!("{}-{}", prefix.address(first), prefix.address(last))
@@ -276,7 +273,7 @@ impl Cluster {
     }
 
     /// The pod network. It differs between clusters, because the host has routes to the pods of each.
-    pub fn pod_cidr(&self) -> Ipv4Net {
+    pub(crate) fn pod_cidr(&self) -> Ipv4Net {
         self.pod_subnet.unwrap_or_else(|| Ipv4Net::new_assert(Ipv4Addr::new(10, 244 - self.index, 0, 0), 16))
     }
 
@@ -285,7 +282,6 @@ impl Cluster {
         self.free_ports.clone().unwrap_or_else(|| Ports::standard(self.store.members()))
     }
 
-    /// The URL of the API server.
     pub fn server(&self) -> String {
         format!("https://{}:{}", self.address(), self.ports().apiserver)
     }
@@ -314,7 +310,7 @@ impl Cluster {
     }
 
     /// Finds a node by name. The error lists the valid names.
-    pub fn find_node(&self, name: &str) -> anyhow::Result<Node> {
+    pub(crate) fn find_node(&self, name: &str) -> anyhow::Result<Node> {
         self.nodes().into_iter().find(|node| node.name == name).with_context(|| {
             let names = Vec::from_iter(self.nodes().into_iter().map(|node| node.name));
             format!("cluster {} has no node {name:?}; its nodes are [{}]", self.name, names.join(", "))
@@ -322,26 +318,24 @@ impl Cluster {
     }
 
     /// Adds a node with the lowest free number to the record.
-    pub fn add_node(&mut self) -> anyhow::Result<Node> {
+    pub(crate) fn add_node(&mut self) -> anyhow::Result<Node> {
         let number = self.removed_nodes.pop_first().unwrap_or(self.nodes + 1);
         ensure!(number <= MAX_NODES, "a cluster can have at most {MAX_NODES} nodes");
         self.nodes = self.nodes.max(number);
         Ok(self.node(number))
     }
 
-    /// The directory of certificates and keys.
     pub fn pki(&self) -> PathBuf {
         self.dir.join("pki")
     }
 
-    /// The administrator's kubeconfig file.
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir.join("admin.conf")
     }
 
     /// A client of the API server with the administrator's permissions.
     pub fn api(&self) -> anyhow::Result<host_setup::rest::Api> {
-        host_setup::rest::Api::by(&self.dir.join("super-admin.conf"))
+        host_setup::rest::Api::from_file(&self.dir.join("super-admin.conf"))
     }
 
     /// The path inside nodes below which the default StorageClass creates volumes.
@@ -349,13 +343,11 @@ impl Cluster {
         self.volumes.clone().unwrap_or_else(|| self.dir.join("volumes"))
     }
 
-    /// The log file of a unit.
     pub fn log(&self, unit: &str) -> PathBuf {
         self.dir.join("log").join(format!("{unit}.log"))
     }
 
-    /// The PID file of a unit.
-    pub fn pid_file(&self, unit: &str) -> PathBuf {
+    pub(crate) fn pid_file(&self, unit: &str) -> PathBuf {
         self.dir.join("run").join(format!("{unit}.pid"))
     }
 
@@ -373,7 +365,7 @@ impl Cluster {
     }
 
     /// The names and addresses that the cluster's certificates must cover.
-    pub fn trust(&self) -> pki::layout::Cluster {
+    pub(crate) fn pki_layout(&self) -> pki::layout::Cluster {
         let nodes = self.nodes().into_iter();
         pki::layout::Cluster {
             name: "kubernetes".to_owned(),

@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cni_results, data_dir, network, shutdown, sweep, unit, units, volumes};
+use crate::{cleanup, cni_results, data_dir, network, shutdown, unit, units, volumes};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -21,15 +21,11 @@ pub struct Grace {
     grace_period: Option<u32>,
 }
 
-/// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns false if there is no cluster.
-pub fn run(dir: &Path, wipe: bool) -> anyhow::Result<bool> {
-    run_with(dir, wipe, Grace::default()).map(|warnings| warnings.is_some())
-}
-
-/// Like [`run`]. Returns the warnings about hooks, containers and snapshots, or `None` if there is no cluster.
+/// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns the warnings about hooks,
+/// containers and snapshots, or `None` if there is no cluster.
 ///
 /// With `wipe`, it waits for pods only if `grace` is set.
-pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {
+pub fn run(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {
     let lock = Cluster::load(dir)?.map(|_| Cluster::lock(dir)).transpose()?;
     let Some((cluster, _lock)) = Cluster::load(dir)?.zip(lock) else {
         eprintln!("{}", catalog::not_found(dir));
@@ -98,7 +94,7 @@ fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::
 }
 
 fn has_pods(cluster: &Cluster) -> bool {
-    possible_nodes(cluster).iter().any(sweep::has_processes)
+    possible_nodes(cluster).iter().any(cleanup::has_processes)
 }
 
 /// Like [`stop`], but first gives any running pods their grace periods.
@@ -139,14 +135,14 @@ pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     stop_units(cluster, |name| !hosts_containers(name) && !is_store(name) && name != "kube-apiserver");
     stop_units(cluster, |name| name == "kube-apiserver");
     stop_units(cluster, is_store);
-    sweep::containers(&nodes)?;
+    cleanup::kill_containers(&nodes)?;
     stop_units(cluster, |name| name.ends_with(".containerd"));
     stop_units(cluster, |_| true);
-    sweep::daemons(cluster, STOP_DEADLINE)?;
+    cleanup::stop_stray_daemons(cluster, STOP_DEADLINE)?;
     if cluster.is_legacy() {
-        sweep::shims(cluster, &nodes);
-        sweep::containers(&nodes)?;
-        sweep::mounts(&cluster.dir.join("nodes"))?;
+        cleanup::kill_shims(cluster, &nodes);
+        cleanup::kill_containers(&nodes)?;
+        host_setup::system::unmount_below(&cluster.dir.join("nodes"))?;
         cni_results::remove(Path::new(cni_results::DIRECTORY), &cluster.dir)?;
     }
     release_host(cluster)
@@ -157,8 +153,8 @@ pub(crate) fn release_host(cluster: &Cluster) -> anyhow::Result<()> {
     if !owns_host_resources(cluster) {
         return Ok(());
     }
-    sweep::cgroups(&possible_nodes(cluster))?;
-    sweep::remove_session_cgroup(cluster);
+    cleanup::remove_cgroups(&possible_nodes(cluster))?;
+    cleanup::remove_session_cgroup(cluster);
     network::remove(cluster)
 }
 
@@ -166,10 +162,10 @@ pub(crate) fn release_host(cluster: &Cluster) -> anyhow::Result<()> {
 pub(crate) fn stop_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let is_own = |name: &str| name.starts_with(&node.unit(""));
     stop_units(cluster, |name| is_own(name) && !hosts_containers(name));
-    sweep::containers(std::slice::from_ref(node))?;
+    cleanup::kill_containers(std::slice::from_ref(node))?;
     stop_units(cluster, |name| name == node.unit("containerd"));
     stop_units(cluster, is_own);
-    sweep::cgroups(std::slice::from_ref(node))?;
+    cleanup::remove_cgroups(std::slice::from_ref(node))?;
     network::remove_node(node)?;
     network::route_pod_subnet(cluster)
 }

@@ -5,16 +5,15 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::config::BuiltIn;
 use crate::host::{lock_host, run};
-use crate::subnets::Used;
+use crate::namespaces::NAMESPACES;
+use crate::subnets::UsedNetwork;
 
-/// The directory in which iproute2 keeps named network namespaces.
-pub const NAMESPACES: &str = crate::namespaces::NAMED;
 /// iproute2 mounts [`NAMESPACES`] on first use and never unmounts it. This file records that a cluster caused that.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -69,12 +68,12 @@ pub(crate) fn other_owner(cluster: &Cluster) -> anyhow::Result<Option<String>> {
 }
 
 /// The networks that the host routes to, other than through the cluster's own bridge.
-pub(crate) fn foreign_routes(cluster: &Cluster) -> anyhow::Result<Vec<Used>> {
+pub(crate) fn foreign_routes(cluster: &Cluster) -> anyhow::Result<Vec<UsedNetwork>> {
     let used = |route: &Value| {
         let (to, link) = (route["dst"].as_str()?, route["dev"].as_str()?);
         let net: Ipv4Net = to.parse().ok().or_else(|| Some(to.parse::<Ipv4Addr>().ok()?.into()))?;
         let by = format!("the host's route on {link}");
-        (link != cluster.bridge() && net.prefix_len() >= SHORTEST_PREFIX).then_some(Used { net, by })
+        (link != cluster.bridge() && net.prefix_len() >= SHORTEST_PREFIX).then_some(UsedNetwork { net, by })
     };
     Ok(ip_json("-4 route show table all")?.iter().filter_map(used).collect())
 }
@@ -105,7 +104,7 @@ fn enable_ipv6(link: &str) -> anyhow::Result<()> {
 }
 
 /// Creates the bridge with the control plane's address, enables forwarding, and adds the firewall rules.
-pub fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
+pub(crate) fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
     let (_lock, bridge) = (lock_host()?, cluster.bridge());
     let other = other_owner(cluster)?;
     ensure!(other.is_none(), "the bridge {bridge} is in use (alias {:?}); stop its owner", other.unwrap_or_default());
@@ -164,7 +163,7 @@ fn for_each_rule(
 }
 
 /// Creates a node's network namespace with a link to the bridge, an address and a default route.
-pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+pub(crate) fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (_lock, ns, link, bridge) = (lock_host()?, &node.netns, &node.link, cluster.bridge());
     if !Path::new(NAMESPACES).join(ns).exists() {
         if !is_mounted()? {
@@ -194,16 +193,14 @@ pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     })
 }
 
-/// Adds the host's route to a node's pods, which the API server uses for webhooks and proxying.
-pub fn route_pods(node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
-    ip(&format!("route replace {} via {}", pod_cidr.parse::<Ipv4Net>()?, node.address)).map(drop)
-}
-
-/// Like [`route_pods`], for either IP family. Ignores IPv6 unless the cluster is dual-stack.
+/// Adds the host's route to a node's pods, for the API server's webhooks and proxying. IPv6 needs a dual-stack cluster.
 pub(crate) fn route_via(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
-    let Ok(net) = pod_cidr.parse::<Ipv6Net>() else { return route_pods(node, pod_cidr) };
-    let Some(prefix) = cluster.ipv6() else { return Ok(()) };
-    ip(&format!("route replace {net} via {}", prefix.address(node.address))).map(drop)
+    let route = match (pod_cidr.parse()?, cluster.ipv6()) {
+        (IpNet::V4(net), _) => format!("{net} via {}", node.address),
+        (IpNet::V6(net), Some(prefix)) => format!("{net} via {}", prefix.address(node.address)),
+        (IpNet::V6(_), None) => return Ok(()),
+    };
+    ip(&format!("route replace {route}")).map(drop)
 }
 
 /// Routes the pod subnet through the first connected node, because another CNI plugin may ignore the nodes' pod CIDRs.
@@ -216,7 +213,7 @@ pub(crate) fn route_pod_subnet(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Removes what [`ensure_node`] created.
-pub fn remove_node(node: &Node) -> anyhow::Result<()> {
+pub(crate) fn remove_node(node: &Node) -> anyhow::Result<()> {
     // The kernel removes the link with its namespace too, but asynchronously.
     if link_exists(&node.link) {
         let _ = ip(&format!("link delete {}", node.link));

@@ -34,12 +34,12 @@ fn lock_if(selector: &Selector, is_running: fn(&Cluster) -> bool) -> anyhow::Res
 pub fn add(selector: &Selector) -> anyhow::Result<Node> {
     let (mut cluster, _lock) = lock_running(selector)?;
     let node = cluster.add_node()?;
-    preflight::check(&cluster)?;
+    preflight::check(&cluster, &NodeSettings::load(&cluster.dir)?)?;
     cluster.save()?;
     // A restored record may not list a node whose files are still there.
     let is_new = !node.dir.exists();
     crate::interrupt::catching(|| boot(&cluster, &node))
-        .inspect_err(|_| up::undo(undo_add(&mut cluster, &node, is_new)))?;
+        .inspect_err(|_| up::warn_on_failure(undo_add(&mut cluster, &node, is_new)))?;
     Ok(node)
 }
 
@@ -56,7 +56,7 @@ fn undo_add(cluster: &mut Cluster, node: &Node, is_new: bool) -> anyhow::Result<
 pub fn start(selector: &Selector, name: &str) -> anyhow::Result<Node> {
     let (cluster, _lock) = lock_running(selector)?;
     let node = cluster.find_node(name)?;
-    preflight::check(&cluster)?;
+    preflight::check(&cluster, &NodeSettings::load(&cluster.dir)?)?;
     boot(&cluster, &node)?;
     Ok(node)
 }
@@ -90,7 +90,7 @@ pub fn remove(
         "{name} is the only node; add another first, or delete the cluster with `{wipe}`"
     );
     data_dir::check_unmounted(std::slice::from_ref(&node.dir))?;
-    host_setup::volumes::check_stranded(cluster.api(), &node.name, "coxswain", abandon_volumes)?;
+    host_volumes::check_stranded(cluster.api(), &node.name, "coxswain", abandon_volumes)?;
     for port in cluster.settings.ports.extract_if(.., |port| port.node == name) {
         eprintln!("warning: host port {} is no longer published, because {name} is being removed", port.host);
     }

@@ -9,7 +9,7 @@ use anyhow::{bail, ensure};
 use crate::cluster::{Cluster, Store};
 use crate::config::{NodeSettings, Port, Protocol};
 use crate::ports::ADDON_PORTS;
-use crate::subnets::{self, Used};
+use crate::subnets::{self, UsedNetwork};
 use crate::{data_dir, forward, host, network, unit, units};
 
 /// The programs that nodes need, and their packages.
@@ -24,13 +24,8 @@ const PROGRAMS: [(&str, &str); 8] = [
     ("mount", "mount or util-linux"),
 ];
 
-/// Fails with a list of everything that would keep the cluster from starting.
-pub fn check(cluster: &Cluster) -> anyhow::Result<()> {
-    check_with(cluster, &NodeSettings::load(&cluster.dir)?)
-}
-
-/// Like [`check`], with node settings that are not saved yet.
-pub fn check_with(cluster: &Cluster, nodes: &NodeSettings) -> anyhow::Result<()> {
+/// Fails with a list of everything that would keep the cluster from starting. `nodes` need not be saved yet.
+pub fn check(cluster: &Cluster, nodes: &NodeSettings) -> anyhow::Result<()> {
     let mut problems = binaries(cluster);
     if cluster.has_nodes() {
         problems.extend(
@@ -171,10 +166,12 @@ pub fn check_routes(cluster: &Cluster) -> anyhow::Result<()> {
     let routes = network::foreign_routes(cluster)?;
     for own in [cluster.subnet(), cluster.pod_cidr()] {
         match subnets::overlap(own, &routes) {
-            Some(Used { net, by }) if own.contains(net) => {
+            Some(UsedNetwork { net, by }) if own.contains(net) => {
                 bail!("the cluster's subnet {own} overlaps {net} ({by}); remove that network, or create a new cluster")
             }
-            Some(Used { net, by }) => eprintln!("warning: the cluster's subnet {own} hides part of {net} ({by})"),
+            Some(UsedNetwork { net, by }) => {
+                eprintln!("warning: the cluster's subnet {own} hides part of {net} ({by})")
+            }
             None => {}
         }
     }

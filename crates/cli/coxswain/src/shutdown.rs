@@ -9,12 +9,13 @@ mod runtime;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use host_setup::system::in_parallel;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::{Cluster, Node};
 use crate::steps::Progress;
-use crate::{namespaces, sweep, unit, units};
+use crate::{cleanup, namespaces, unit, units};
 use plan::Phase;
 
 /// Stops every container on nodes whose kubelets have exited. `grace_seconds` replaces each pod's grace period.
@@ -26,7 +27,7 @@ pub fn stop_pods(
     grace_seconds: Option<u32>,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let mut nodes = Vec::from_iter(nodes.iter().filter(|node| sweep::has_processes(node)));
+    let mut nodes = Vec::from_iter(nodes.iter().filter(|node| cleanup::has_processes(node)));
     if nodes.is_empty() {
         return Ok(());
     }
@@ -51,13 +52,8 @@ pub fn stop_pods(
                 signal_processes(node, plan::longest_grace(&pods, grace_seconds), progress)
             })
         };
-        std::thread::scope(|scope| {
-            let threads = Vec::from_iter(nodes.iter().map(|node| scope.spawn(move || stop(node))));
-            threads
-                .into_iter()
-                .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        })?;
-        nodes.retain(|node| sweep::has_processes(node));
+        in_parallel(nodes.iter().copied(), stop).into_iter().collect::<anyhow::Result<()>>()?;
+        nodes.retain(|node| cleanup::has_processes(node));
     }
     Ok(())
 }
@@ -102,7 +98,7 @@ fn ensure_runtime(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
 fn signal_processes(node: &Node, grace: Duration, progress: &Progress) -> anyhow::Result<()> {
     let (name, seconds) = (&node.name, grace.as_secs());
     progress.report(&format!("sending SIGTERM to the containers of {name} (up to {seconds} s)"));
-    if sweep::terminate(std::slice::from_ref(node), grace)? {
+    if cleanup::terminate(std::slice::from_ref(node), grace)? {
         progress.warn(format!("containers of {name} were killed after {seconds} s"));
     }
     Ok(())

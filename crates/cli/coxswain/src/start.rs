@@ -3,12 +3,12 @@
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use host_setup::certs::{self, Renew};
+use host_setup::certs;
 use jiff::Timestamp;
 
 use crate::cluster::{Cluster, Node, Store};
 use crate::config::BuiltIn;
-use crate::node_config::{self, Layout};
+use crate::node_config;
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
 use crate::{addons, data_dir, deferred, images, migrate, network, preflight, readiness, security, units};
@@ -27,7 +27,7 @@ pub struct Development<'a> {
 }
 
 /// Whether the last `up` ran all of its steps, and none of its writes is deferred.
-pub fn has_finished(cluster: &Cluster) -> bool {
+pub(crate) fn has_finished(cluster: &Cluster) -> bool {
     !cluster.dir.join(UNFINISHED).exists() && !deferred::is_pending(cluster)
 }
 
@@ -74,7 +74,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
     steps.step_with_progress("apply the add-ons", cluster, &[], |progress| {
         images::build_dns(cluster)?;
         deferred::clear(cluster)?;
-        match deferred::attempt(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))? {
+        match deferred::write_or_defer(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))? {
             Some(warning) => progress.warn(warning),
             None => addons::apply_extra(cluster, development.map(|development| development.addons))?,
         }
@@ -93,9 +93,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
 
 /// Creates the certificates and kubeconfigs that are missing, and renews those that are due.
 pub fn certificates(cluster: &Cluster) -> anyhow::Result<()> {
-    let (dirs, trust, now) = (cluster.cert_dirs(), cluster.trust(), Timestamp::now());
-    certs::ensure_certificates(&dirs, &trust, Renew::Due, now)?;
-    certs::ensure_kubeconfigs(&dirs, &trust, Renew::Due, now).map(drop)
+    certs::ensure_all(&cluster.cert_dirs(), &cluster.pki_layout(), Timestamp::now()).map(drop)
 }
 
 fn names(units: &[Unit]) -> Vec<String> {
@@ -142,7 +140,7 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
         data_dir::create_private(cluster)?;
         for node in nodes {
             network::ensure_node(cluster, node)?;
-            node_config::write(cluster, node, &Layout::standard())?;
+            node_config::write(cluster, node)?;
             ensure_all(cluster, &units::node_base(cluster, node))?;
         }
         nodes.iter().try_for_each(|node| {
@@ -166,7 +164,7 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
                 }
             };
             let label = |api: &_| deferred::label_node(api, cluster, node);
-            if let Some(warning) = deferred::attempt(cluster, &format!("the labels of {name}"), label)? {
+            if let Some(warning) = deferred::write_or_defer(cluster, &format!("the labels of {name}"), label)? {
                 progress.warn(warning);
             }
             Ok(pressures)

@@ -10,19 +10,11 @@ use crate::unit;
 
 /// Prints one line per step, and records the elapsed time.
 #[derive(Debug)]
-pub struct Steps {
+pub(crate) struct Steps {
     started: Instant,
     done: usize,
     total: usize,
     plain: bool,
-}
-
-/// A failed step, with the logs that explain it.
-#[derive(Debug, thiserror::Error)]
-#[error("failed to {step}")]
-pub struct Failed {
-    step: String,
-    source: anyhow::Error,
 }
 
 /// Lets a running step print lines and record warnings. Text is escaped, because it may come from a container.
@@ -86,7 +78,7 @@ impl Steps {
         let started = Instant::now();
         let progress = Progress { bar: bar.clone(), warnings: Mutex::default() };
         let work = || work(&progress);
-        let result = if self.plain { with_reminders(&format!("{prefix} ...  {name:<44}"), work) } else { work() };
+        let result = if self.plain { with_heartbeat(&format!("{prefix} ...  {name:<44}"), work) } else { work() };
         bar.finish_and_clear();
         let seconds = started.elapsed().as_secs_f64();
         match result {
@@ -101,14 +93,14 @@ impl Steps {
                 if crate::interrupt::check().is_ok() {
                     show_logs(cluster, &suspect_units(cluster, units));
                 }
-                Err(Failed { step: name.to_owned(), source }.into())
+                Err(source.context(format!("failed to {name}")))
             }
         }
     }
 }
 
 /// Prints the elapsed time at intervals while `work` runs, for output that is not a terminal.
-fn with_reminders<T>(line: &str, work: impl FnOnce() -> T) -> T {
+fn with_heartbeat<T>(line: &str, work: impl FnOnce() -> T) -> T {
     const INTERVAL: Duration = Duration::from_secs(10);
     std::thread::scope(|scope| {
         let (started, (_working, done)) = (Instant::now(), mpsc::channel::<()>());

@@ -11,9 +11,9 @@ use host_setup::daemon_flags;
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
 use crate::host::which;
-use crate::node_config::Layout;
-pub use crate::node_programs::runtime_dir;
-use crate::unit::{Place, SUPERVISOR, Unit};
+use crate::node_layout::{CNI_CONF, CNI_STATE, KUBELET};
+use crate::node_programs::runtime_dir;
+use crate::unit::{Namespaces, SUPERVISOR, Unit};
 use crate::{forward, security};
 
 const PRIVATE_NETWORKS: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7";
@@ -32,7 +32,7 @@ fn no_proxy(cluster: &Cluster) -> String {
 }
 
 fn node_unit(cluster: &Cluster, node: &Node, name: &str) -> Unit {
-    Unit::new(node.unit(name), cluster.bin.join(name)).at(Place::Node(node.clone()))
+    Unit::new(node.unit(name), cluster.bin.join(name)).in_namespaces(Namespaces::Node(node.clone()))
 }
 
 /// Adds the cluster's Kubernetes version. Version 1.36 is the daemons' default, and needs no flag.
@@ -58,7 +58,7 @@ pub fn all(cluster: &Cluster) -> Vec<Unit> {
 }
 
 /// The process that restarts the other units.
-pub fn supervisor(cluster: &Cluster) -> Unit {
+pub(crate) fn supervisor(cluster: &Cluster) -> Unit {
     own_unit(cluster, SUPERVISOR, "internal-supervise")
 }
 
@@ -73,31 +73,28 @@ pub fn addons(cluster: &Cluster) -> Vec<Unit> {
 }
 
 /// The units of a node that must run before its kubelet, in start order.
-pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
+pub(crate) fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let init = own_unit(cluster, &node.unit("init"), "internal-init").arg(&node.name);
-    let mut all = vec![init.at(Place::NodeInit(node.clone())), containerd(cluster, node)];
+    let mut all = vec![init.in_namespaces(Namespaces::NodeInit(node.clone())), containerd(cluster, node)];
     all.extend(forward::is_needed(cluster, node).then(|| forwarder(cluster, node)));
     all.extend(cluster.test_registry.then(|| registry(cluster, node)));
     all
 }
 
-/// The port forwarder of a node.
 pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
     own_unit(cluster, &node.unit("port-forward"), "internal-forward").arg(&node.name)
 }
 
 /// The Kubernetes daemons of a node.
-pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
-    let layout = Layout::standard();
-    let mut all = vec![kubelet(cluster, node, &layout)];
-    all.extend(cluster.has_kube_proxy().then(|| proxy(cluster, node)));
-    all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node, &layout)));
+pub(crate) fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
+    let mut all = vec![kubelet(cluster, node)];
+    all.extend(cluster.has(BuiltIn::Proxy).then(|| proxy(cluster, node)));
+    all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node)));
     let needs_announcer = cluster.has(BuiltIn::LoadBalancer) && !cluster.has(BuiltIn::Podnet);
     all.extend(needs_announcer.then(|| load_balancer(cluster, node)));
     all
 }
 
-/// The members of the store.
 pub fn stores(cluster: &Cluster) -> Vec<Unit> {
     let ports = cluster.ports().store;
     (0..ports.len()).map(|member| store(cluster, member, &ports)).collect()
@@ -127,7 +124,7 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
     versioned(cluster, host_unit(cluster, "kube-apiserver")).flags(flags)
 }
 
-pub fn controller_manager(cluster: &Cluster) -> Unit {
+pub(crate) fn controller_manager(cluster: &Cluster) -> Unit {
     versioned(cluster, host_unit(cluster, "kube-controller-manager"))
         .flags(cluster.flags().controller_manager())
         .flag("secure-port", cluster.ports().controller_manager.to_string())
@@ -152,7 +149,7 @@ pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
     let own = runtime_dir(node).map(|dir| dir.join("containerd"));
     let program = own.or_else(|| which("containerd")).unwrap_or_else(|| "/usr/bin/containerd".into());
     let unit = Unit::new(node.unit("containerd"), program).arg("--config").arg(node.dir.join("containerd/config.toml"));
-    Unit { env: proxy_variables(cluster), ..unit.at(Place::Node(node.clone())) }
+    Unit { env: proxy_variables(cluster), ..unit.in_namespaces(Namespaces::Node(node.clone())) }
 }
 
 /// The proxy variables for image pulls. The cluster's own networks bypass the proxy.
@@ -165,10 +162,10 @@ fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
     values.into_iter().flat_map(both_cases).collect()
 }
 
-pub fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
+pub fn kubelet(cluster: &Cluster, node: &Node) -> Unit {
     versioned(cluster, node_unit(cluster, node, "kubelet"))
         .flags(cluster.flags().kubelet(&node.name, &cluster.node_ips(node), &node.dir.join("kubelet.yaml")))
-        .flag("root-dir", &layout.kubelet)
+        .flag("root-dir", KUBELET.path)
 }
 
 pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
@@ -180,11 +177,11 @@ pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
     }
 }
 
-pub fn podnet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
+pub fn podnet(cluster: &Cluster, node: &Node) -> Unit {
     node_unit(cluster, node, "kube-podnet")
         .flags(cluster.flags().podnet(&node.name, node.address.into(), None))
-        .flag("cni-conf-dir", &layout.cni_conf)
-        .flag("cni-state-dir", &layout.cni_state)
+        .flag("cni-conf-dir", CNI_CONF.path)
+        .flag("cni-state-dir", CNI_STATE.path)
 }
 
 /// Announces the addresses of LoadBalancer Services under another CNI plugin.
@@ -199,5 +196,5 @@ pub fn registry(cluster: &Cluster, node: &Node) -> Unit {
         .arg("registry")
         .flag("dir", cluster.dir.join("images/oci"))
         .flag("listen", REGISTRY)
-        .at(Place::Network(node.netns.clone()))
+        .in_namespaces(Namespaces::Network(node.netns.clone()))
 }

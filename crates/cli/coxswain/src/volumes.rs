@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use host_setup::volumes::VolumeHost;
+use host_volumes::VolumeHost;
 
 use crate::cluster::Cluster;
 use crate::config::{Mount, NodeSettings};
@@ -18,7 +18,7 @@ pub fn kind_mounts<'a>(cluster: &'a Cluster, nodes: &'a NodeSettings) -> impl It
     mounts.filter(|mount| mount.target.starts_with(KIND_VOLUMES))
 }
 
-/// Fails if the cluster's config means volumes to be on the host, but some are in its own directory: those of a node
+/// Fails if the cluster's config puts volumes in a host directory, but some are in its own directory: those of a node
 /// without the mount, or of a cluster that was created without it.
 pub fn check_wipe(cluster: &Cluster) -> anyhow::Result<()> {
     let own = cluster.dir.join("volumes");
@@ -52,5 +52,5 @@ pub fn of(cluster: Cluster) -> anyhow::Result<VolumeHost> {
         });
         mapped.max_by_key(|(depth, _)| *depth).map(|(_, path)| path).unwrap_or_default()
     };
-    Ok(VolumeHost::new(api, nodes, parent, Box::new(on_host)))
+    Ok(VolumeHost { api, nodes, parent, on_host: Box::new(on_host), may_list: true })
 }

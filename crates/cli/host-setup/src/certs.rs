@@ -53,22 +53,9 @@ pub struct Wanted {
 }
 
 /// Issues a leaf certificate, with a CA's key or through a CSR.
-pub type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
+pub(crate) type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
 
 impl Wanted {
-    fn none(dirs: &Dirs, cluster: &Cluster) -> Self {
-        let (dirs, server, cluster) = (dirs.clone(), cluster.server.clone(), cluster.name.clone());
-        Self {
-            dirs,
-            cluster,
-            server,
-            others: Vec::new(),
-            is_signer: true,
-            kubeconfigs: Vec::new(),
-            certificates: Vec::new(),
-        }
-    }
-
     /// Adds the files that it writes to `written`. Kubeconfigs come first, because the node's own is used to request
     /// the rest.
     pub fn ensure(
@@ -85,7 +72,7 @@ impl Wanted {
         // A failure to renew one must not let the others expire.
         let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
             let (path, bundle) = (self.dirs.kubeconfigs.join(file), bundle(Ca::Cluster)?);
-            let pair = match kept(files::salvage(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
+            let pair = match kept(files::read_lossy(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
                 Some(pair) => pair,
                 None => issue(Ca::Cluster, leaf)
                     .with_context(|| format!("cannot issue the client certificate for {file}"))?,
@@ -104,8 +91,8 @@ impl Wanted {
         outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
             // If its key is missing, the certificate is reissued with the same SANs.
-            let key_pem = files::salvage(&suffixed(&base, "key"))?.unwrap_or_default();
-            let old = files::salvage(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
+            let key_pem = files::read_lossy(&suffixed(&base, "key"))?.unwrap_or_default();
+            let old = files::read_lossy(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
                 let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
                 write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("cannot issue certificate {path}"))?)?;
@@ -139,28 +126,19 @@ fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
     }
 }
 
-/// Signs with the keys in a directory.
+/// Returns a function that signs with the CA keys in `dirs`, and generates keys of this type.
 pub fn signer(
-    dirs: &Dirs,
-    lifetime: SignedDuration,
-    now: Timestamp,
-) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
-    signer_with(dirs, Algorithm::default(), lifetime, now)
-}
-
-/// Like [`signer`], generating keys of the given type.
-pub fn signer_with(
     dirs: &Dirs,
     algorithm: Algorithm,
     lifetime: SignedDuration,
     now: Timestamp,
 ) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
     let certs = dirs.certs.clone();
-    move |ca, leaf| Ok(authority(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
+    move |ca, leaf| Ok(load_ca(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
 }
 
 /// Loads a CA and its key. Fails if it is missing or has expired.
-pub fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
+pub fn load_ca(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
     let base = certs.join(ca.path());
     let name = format!("CA certificate {}.crt", base.display());
     let pair =
@@ -173,7 +151,7 @@ pub fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authori
 }
 
 /// Creates the CAs that are missing, and returns the files written.
-pub fn ensure_authorities(
+pub fn ensure_cas(
     dirs: &Dirs,
     all: &[Ca],
     algorithm: Algorithm,
@@ -200,30 +178,20 @@ pub fn upstream_name(path: &str) -> String {
     path.replace('/', "-")
 }
 
-/// Ensures the certificates and ServiceAccount keys, and returns the files written.
-pub fn ensure_certificates(
-    dirs: &Dirs,
-    cluster: &Cluster,
-    renew: Renew,
-    now: Timestamp,
-) -> anyhow::Result<Vec<PathBuf>> {
-    let mut written = ensure_authorities(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
+/// Ensures the CAs, ServiceAccount keys, certificates and kubeconfigs of a local cluster. Returns the files written.
+pub fn ensure_all(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> anyhow::Result<Vec<PathBuf>> {
+    let mut written = ensure_cas(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
     service_account_keys(dirs, Algorithm::default(), &mut written)?;
-    let wanted = Wanted { certificates: layout::certificates(cluster), ..Wanted::none(dirs, cluster) };
-    wanted.ensure(&signer(dirs, LEAF_LIFETIME, now), renew, now, &mut written)?;
-    Ok(written)
-}
-
-/// Ensures the kubeconfigs, and returns the files written. The certificates must exist.
-pub fn ensure_kubeconfigs(
-    dirs: &Dirs,
-    cluster: &Cluster,
-    renew: Renew,
-    now: Timestamp,
-) -> anyhow::Result<Vec<PathBuf>> {
-    let (wanted, mut written) =
-        (Wanted { kubeconfigs: layout::kubeconfigs(cluster), ..Wanted::none(dirs, cluster) }, Vec::new());
-    wanted.ensure(&signer(dirs, LEAF_LIFETIME, now), renew, now, &mut written)?;
+    let wanted = Wanted {
+        dirs: dirs.clone(),
+        cluster: cluster.name.clone(),
+        server: cluster.server.clone(),
+        others: Vec::new(),
+        is_signer: true,
+        kubeconfigs: layout::kubeconfigs(cluster),
+        certificates: layout::certificates(cluster),
+    };
+    wanted.ensure(&signer(dirs, Algorithm::default(), LEAF_LIFETIME, now), Renew::Due, now, &mut written)?;
     Ok(written)
 }
 
@@ -238,7 +206,7 @@ pub struct Expiration {
 
 impl Expiration {
     /// Whether this is one of the cluster's CAs.
-    pub fn is_authority(&self) -> bool {
+    pub fn is_ca(&self) -> bool {
         Ca::ALL.iter().any(|ca| ca.path() == self.name)
     }
 }
@@ -257,7 +225,7 @@ pub fn each_expiration(dirs: &Dirs) -> Vec<anyhow::Result<Expiration>> {
         .flatten()
         .flatten();
     let mut all = Vec::from_iter(entries.filter_map(|entry| expiration(dirs, &entry.path()).transpose()));
-    all.sort_by_key(|one| one.as_ref().ok().map(|one| (!one.is_authority(), one.name.clone())));
+    all.sort_by_key(|one| one.as_ref().ok().map(|one| (!one.is_ca(), one.name.clone())));
     all
 }
 
@@ -284,12 +252,12 @@ fn is_reusable(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer
         && !facts.renewal_due(now)
         && (!is_signer || facts.not_before <= now)
         && facts.is_signed_by(bundle)
-        && has_its_key(pair)
-        && ![&pair.cert_pem, &pair.key_pem].iter().any(|salvaged| salvaged.contains(char::REPLACEMENT_CHARACTER))
+        && key_matches(pair)
+        && ![&pair.cert_pem, &pair.key_pem].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER))
 }
 
 /// Whether the key matches the certificate. A pair that cannot be parsed here is useless to the daemons too.
-pub fn has_its_key(pair: &Pair) -> bool {
+pub fn key_matches(pair: &Pair) -> bool {
     pki::key::pkcs8(pair.key_pem.as_bytes()).is_ok() && pair.is_matched()
 }
 
@@ -359,13 +327,12 @@ mod tests {
     }
 
     fn ensure(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> Vec<String> {
-        let mut written = ensure_certificates(dirs, cluster, Renew::Due, now).expect("certificates");
-        written.extend(ensure_kubeconfigs(dirs, cluster, Renew::Due, now).expect("kubeconfigs"));
+        let written = ensure_all(dirs, cluster, now).expect("certificates and kubeconfigs");
         written.iter().map(|p| p.file_name().expect("a file").to_string_lossy().into_owned()).collect()
     }
 
     #[test]
-    fn what_is_good_is_kept_and_what_is_due_is_renewed() {
+    fn valid_certificates_are_kept_and_due_ones_are_renewed() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a date");
@@ -388,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_its_key_is_issued_anew_and_an_authority_is_not() {
+    fn a_certificate_without_its_key_is_reissued_but_a_ca_is_not() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);
@@ -396,17 +363,17 @@ mod tests {
         assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["apiserver.crt"]);
         std::fs::write(dirs.certs.join("metrics.key"), b"junk\xff").expect("written above");
         std::fs::write(dirs.kubeconfigs.join("admin.conf"), b"junk\xff").expect("written above");
-        assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["metrics.crt", "admin.conf"]);
+        assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["admin.conf", "metrics.crt"]);
         ["ca.key", "metrics.key"]
             .iter()
             .try_for_each(|name| std::fs::remove_file(dirs.certs.join(name)))
             .expect("there");
-        let error = ensure_certificates(&dirs, &cluster(), Renew::Due, Timestamp::UNIX_EPOCH).expect_err("refused");
+        let error = ensure_all(&dirs, &cluster(), Timestamp::UNIX_EPOCH).expect_err("refused");
         assert!(error.to_string().contains("ca.key is missing"), "{error}");
     }
 
     #[test]
-    fn an_address_is_the_same_however_it_is_spelt() {
+    fn addresses_are_compared_in_canonical_form() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         let cluster = Cluster { extra_names: vec!["FD00:0::01".into()], ..cluster() };
@@ -415,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_certificate_hides_no_other() {
+    fn an_invalid_certificate_does_not_hide_the_others() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);

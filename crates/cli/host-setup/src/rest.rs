@@ -2,7 +2,6 @@
 
 mod refusal;
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -25,28 +24,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(15);
 pub const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// The path of the Secrets in `kube-system`.
 pub const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
-/// The directory of the kubeconfigs on a kubeadm host.
-pub const KUBECONFIG_DIR: &str = "/etc/kubernetes";
 
+const PAGE_SIZE: usize = 250;
 /// The API server ends a write after 34 s.
 const MAX_WRITE_TIMEOUT: Duration = Duration::from_secs(40);
-
-/// Selects the credentials and the API server that a kubeadm host uses. The default describes a worker.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct HostAccess {
-    /// Whether the host has the administrator's kubeconfig, and not only the kubelet's.
-    pub is_control_plane: bool,
-    /// The API server to use in place of the kubeconfig's, which is the virtual IP.
-    pub direct_server: Option<SocketAddr>,
-}
-
-impl HostAccess {
-    fn context(&self) -> anyhow::Result<Kubeconfig> {
-        let file = if self.is_control_plane { "admin.conf" } else { "kubelet.conf" };
-        Ok(kubeconfig::read(&Path::new(KUBECONFIG_DIR).join(file))?)
-    }
-}
 
 /// A blocking client of the API server.
 pub struct Api {
@@ -78,7 +59,7 @@ impl Api {
     }
 
     /// Connects with a local kubeconfig, without watching it for changes.
-    pub fn by(path: &Path) -> anyhow::Result<Self> {
+    pub fn from_file(path: &Path) -> anyhow::Result<Self> {
         Self::connect(kubeconfig::read(path)?)
     }
 
@@ -87,7 +68,8 @@ impl Api {
         Self::connect(config.into_static()?)
     }
 
-    fn connect(mut context: Kubeconfig) -> anyhow::Result<Self> {
+    /// Connects with a kubeconfig that the caller has read, and may have changed.
+    pub fn connect(mut context: Kubeconfig) -> anyhow::Result<Self> {
         let _within = RUNTIME.enter();
         context.files.clear();
         let client = client::connect::connect_to(context.clone(), "kubeadm")?;
@@ -95,7 +77,7 @@ impl Api {
     }
 
     /// Returns a client of the same server whose requests can be upgraded.
-    pub(crate) fn upgradable(&self) -> anyhow::Result<client::kube::Client> {
+    pub fn upgradable(&self) -> anyhow::Result<client::kube::Client> {
         let context = self.context.clone().context("this client has no kubeconfig")?;
         RUNTIME.block_on(client::connect::connect_interactive(*context, "kubeadm"))
     }
@@ -103,22 +85,6 @@ impl Api {
     /// Returns the underlying async client.
     pub fn into_client(self) -> client::kube::Client {
         self.client
-    }
-
-    /// Connects with the host's most privileged kubeconfig, without depending on the virtual IP.
-    pub fn own(host: &HostAccess) -> anyhow::Result<Self> {
-        let mut context = host.context()?;
-        if let Some(server) = host.direct_server {
-            context.server = format!("https://{server}").parse()?;
-        }
-        Self::connect(context)
-    }
-
-    /// Like [`Api::own`], but connects only to `server`.
-    pub fn at(host: &HostAccess, server: SocketAddr) -> anyhow::Result<Self> {
-        let mut context = host.context()?;
-        (context.server, context.others) = (format!("https://{server}").parse()?, Vec::new());
-        Self::connect(context)
     }
 
     /// Connects without credentials and without verifying the server, so the caller must verify the responses.
@@ -150,9 +116,9 @@ impl Api {
             let late = |_| Err(anyhow::anyhow!("no answer in {:.0?}", self.timeout));
             return within(self.timeout).unwrap_or_else(late).with_context(|| format!("{method} {path}"));
         };
-        let (mut left, started) = (limit.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-        let answer = (!left.is_zero()).then(|| within(MAX_WRITE_TIMEOUT.min(*left)).ok()).flatten();
-        *left = left.saturating_sub(started.elapsed());
+        let (mut remaining, started) = (limit.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let answer = (!remaining.is_zero()).then(|| within(MAX_WRITE_TIMEOUT.min(*remaining)).ok()).flatten();
+        *remaining = remaining.saturating_sub(started.elapsed());
         let is_in_time = |answer: &anyhow::Result<http::Response<Value>>| {
             !answer.as_ref().is_ok_and(|answer| answer.status() == StatusCode::GATEWAY_TIMEOUT)
         };
@@ -195,6 +161,23 @@ impl Api {
         Ok(serde_json::from_value(self.get(path)?["items"].take())?)
     }
 
+    /// Like [`Api::list`], but requests one page at a time. An error ends the iteration.
+    pub fn list_paged(&self, path: &str) -> impl Iterator<Item = anyhow::Result<Value>> + use<'_> {
+        let first = format!("{path}{}limit={PAGE_SIZE}", if path.contains('?') { '&' } else { '?' });
+        let pages = std::iter::successors(Some(self.get(&first)), move |page| {
+            let token = api::meta::text(page.as_ref().ok()?, "continue");
+            let encoded = String::from_iter(url::form_urlencoded::byte_serialize(token.as_bytes()));
+            (!token.is_empty()).then(|| self.get(&format!("{first}&continue={encoded}")))
+        });
+        pages.flat_map(|page| match page {
+            Ok(mut page) => match page.get_mut("items").map(Value::take) {
+                Some(Value::Array(items)) => items.into_iter().map(Ok).collect(),
+                _ => Vec::new(),
+            },
+            Err(error) => vec![Err(error)],
+        })
+    }
+
     /// Creates an object.
     pub fn post(&self, path: &str, object: &Value) -> anyhow::Result<Value> {
         self.write(Method::POST, path, "application/json", object)
@@ -216,13 +199,13 @@ impl Api {
     }
 
     /// Deletes the object at `path`, unless it has been replaced by one with another UID.
-    pub(crate) fn delete_uid(&self, path: &str, uid: &str) -> anyhow::Result<()> {
+    pub fn delete_uid(&self, path: &str, uid: &str) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"uid": uid}});
         self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }
 
     /// Deletes the object at `path`, unless it has changed since it was read.
-    pub(crate) fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
+    pub fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"resourceVersion": api::meta::resource_version(object)}});
         self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }
@@ -233,8 +216,8 @@ impl Api {
         self.write(Method::PATCH, &path, "application/apply-patch+yaml", object)
     }
 
-    /// Whether the server responds, and with an error status.
-    pub fn refuses(&self, path: &str) -> bool {
+    /// Whether the server responds with a 5xx status. False if it is unreachable.
+    pub fn returns_server_error(&self, path: &str) -> bool {
         self.exchange(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
     }
 

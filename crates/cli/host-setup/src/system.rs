@@ -1,13 +1,13 @@
-//! Access to the host: programs, systemd units, the hostname, mounts, and the runtime's pods.
+//! Access to the host: programs, systemd units, the hostname and mounts.
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use cri::v1::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest, VersionRequest};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use tokio::runtime::{Builder, Runtime};
@@ -27,8 +27,8 @@ pub fn run(program: &str, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> 
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {program}"))?;
-    let said = String::from_utf8_lossy(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
-    ensure!(output.status.success(), "{program}: {}", said.trim());
+    let message = String::from_utf8_lossy(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
+    ensure!(output.status.success(), "{program}: {}", message.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -73,12 +73,12 @@ fn directory_in(parent: &Path, program: &Path) -> Option<String> {
 }
 
 /// Returns the `/proc` directory of a unit's process, if it is running.
-pub(crate) fn process(unit: &str) -> Option<PathBuf> {
+pub fn process(unit: &str) -> Option<PathBuf> {
     Some(Path::new("/proc").join(systemctl("show --value --property=MainPID", &[unit]).ok()?.trim()))
 }
 
 /// Retries until the attempt succeeds or the time is up, and then returns the last error.
-pub fn until<T>(timeout: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         match attempt() {
@@ -105,47 +105,6 @@ pub fn hostname() -> anyhow::Result<String> {
     Ok(nix::unistd::gethostname().context("cannot read the hostname")?.to_string_lossy().to_lowercase())
 }
 
-/// Returns the name and version of the container runtime, separated by a space.
-pub fn runtime_version(socket: &str) -> anyhow::Result<String> {
-    RUNTIME.block_on(async {
-        let version = cri::Client::new(socket)?.version(VersionRequest::default()).await?;
-        Ok(format!("{} {}", version.runtime_name, version.runtime_version))
-    })
-}
-
-/// Returns the sandbox image from containerd's configuration, because CRI does not report it. containerd 1 and 2 use
-/// different keys.
-pub(crate) fn sandbox_image() -> anyhow::Result<String> {
-    let dump = run("containerd", &["config", "dump"])?;
-    let mut settings = dump.lines().filter_map(|line| line.trim().split_once(" = "));
-    let (_, image) = settings
-        .find(|(name, _)| matches!(*name, "sandbox_image" | "sandbox"))
-        .context("no sandbox image found in the output of `containerd config dump`")?;
-    Ok(image.trim_matches(['"', '\'']).to_owned())
-}
-
-/// Pulls an image through CRI.
-pub fn pull(socket: &str, image: &str) -> anyhow::Result<()> {
-    let image = Some(cri::v1::ImageSpec { image: image.to_owned(), ..Default::default() });
-    let request = cri::v1::PullImageRequest { image, ..Default::default() };
-    RUNTIME.block_on(async { Ok(cri::Client::new(socket)?.pull_image(request).await.map(drop)?) })
-}
-
-/// Stops and removes every pod sandbox. A failure does not stop the removal of the others.
-pub fn remove_pods(socket: &str) -> anyhow::Result<()> {
-    RUNTIME.block_on(async {
-        let runtime = cri::Client::new(socket)?;
-        // A failure to tear down one sandbox's network must not leave the others running.
-        let mut outcome = Ok(());
-        for pod in runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items {
-            let stopped = runtime.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: pod.id.clone() }).await;
-            let removed = runtime.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: pod.id }).await;
-            outcome = outcome.and(stopped).and(removed).map(drop);
-        }
-        Ok(outcome?)
-    })
-}
-
 /// Unmounts everything below a directory, so that removing it does not delete the data of volumes.
 pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
@@ -163,6 +122,13 @@ pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
 pub fn mounts_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mounts = daemon::mount_table::read().context("failed to read the mount table")?.into_iter();
     Ok(mounts.map(|mount| mount.point).filter(|point| point.starts_with(directory) && point != directory).collect())
+}
+
+/// Prints a question to `out`, and reads the answer from standard input. Anything but yes, including its end, is no.
+pub fn confirm(mut out: impl Write, question: &str) -> anyhow::Result<bool> {
+    write!(out, "{question} [y/N]: ").and_then(|()| out.flush())?;
+    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
 #[cfg(test)]

@@ -92,10 +92,8 @@ pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Resu
     if let Some(dns) = daemons::of(host).find(|daemon| daemon.name == "kube-dns" && host.cluster.dns.has_pods()) {
         // Hosts are upgraded one at a time, and each then has a new image.
         let revision = format!("{}/{}", host.name(), release::current().unwrap_or_default());
-        let mut pods = DnsPods::default();
-        (pods.args, pods.ipv6) = (dns.args(host)?, host.is_ipv6());
-        (pods.control_plane_only, pods.revision) = (true, revision);
-        pods.add_to(&mut objects);
+        DnsPods { args: dns.args(host)?, ipv6: host.is_ipv6(), control_plane_only: true, revision }
+            .add_to(&mut objects);
     }
     built_ins::apply(api, &objects, disabled)
 }
@@ -105,10 +103,9 @@ fn sync_ingress(api: &Api, host: &Host, keeps_image: bool) -> anyhow::Result<()>
     if host.cluster.ingress != Some(true) {
         return ingress::remove(api);
     }
-    let mut settings = ingress::Settings::default();
-    (settings.control_plane_only, settings.address) = (true, host.virtual_ip());
-    (settings.image, settings.keeps_image) = (host.cluster.ingress_image.clone(), keeps_image);
-    for warning in ingress::apply_with(api, paths::GATEWAY_API.as_ref(), &settings)? {
+    let image = host.cluster.ingress_image.clone();
+    let settings = ingress::Settings { control_plane_only: true, address: host.virtual_ip(), image, keeps_image };
+    for warning in ingress::apply(api, paths::GATEWAY_API.as_ref(), &settings)? {
         eprintln!("warning: {warning}");
     }
     Ok(())
@@ -118,30 +115,30 @@ fn sync_ingress(api: &Api, host: &Host, keeps_image: bool) -> anyhow::Result<()>
 pub enum Readiness {
     Ready,
     /// The server is shutting down but still serves, so it is used if no endpoint is ready.
-    Leaving,
+    Terminating,
     Down,
 }
 
 impl Readiness {
     fn conditions(self) -> Value {
-        json!({"ready": self == Self::Ready, "serving": self != Self::Down, "terminating": self == Self::Leaving})
+        json!({"ready": self == Self::Ready, "serving": self != Self::Down, "terminating": self == Self::Terminating})
     }
 }
 
 /// The last probe result of this host's kube-dns. Read it after the slice, so that a write cannot undo a newer result.
-pub type Probed = std::sync::Mutex<Option<Readiness>>;
+pub type ProbeResult = std::sync::Mutex<Option<Readiness>>;
 
 /// Updates only this host's conditions in the DNS slice.
-pub fn publish_readiness(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()> {
+pub fn publish_readiness(api: &Api, host: &Host, dns: &ProbeResult) -> anyhow::Result<()> {
     let Some(before) = Dns::fetch(api)?.slice().cloned() else { return Ok(()) };
     let mut slice = before.clone();
-    set_readiness(&mut slice, &before, host, *dns.lock().expect("nothing panics with it"));
+    set_readiness(&mut slice, &before, host, *dns.lock().expect("the lock is not poisoned"));
     if slice == before { Ok(()) } else { api.put(DNS_SLICE, &slice).map(drop) }
 }
 
 /// Lists the control-plane nodes that have an API server as the endpoints of DNS and metrics. Each node sets the
 /// readiness of its own DNS endpoint.
-pub fn follow_servers(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()> {
+pub fn sync_endpoints(api: &Api, host: &Host, dns: &ProbeResult) -> anyhow::Result<()> {
     let servers = api.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes")?;
     let mut applied = Vec::new();
     for mut slice in objects(host, "").into_iter().filter(|object| object["kind"] == "EndpointSlice") {
@@ -152,7 +149,7 @@ pub fn follow_servers(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()
                 continue;
             }
             let mut before = live.slice().cloned().unwrap_or_default();
-            set_readiness(&mut slice, &before, host, *dns.lock().expect("nothing panics with it"));
+            set_readiness(&mut slice, &before, host, *dns.lock().expect("the lock is not poisoned"));
             slice["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].take();
         }
         applied.push(api.apply(&slice).map(drop));
@@ -164,9 +161,10 @@ fn set_readiness(slice: &mut Value, before: &Value, host: &Host, dns: Option<Rea
     let own = json!([host.address().ip()]);
     for endpoint in slice["endpoints"].as_array_mut().into_iter().flatten() {
         let mut known = before["endpoints"].as_array().into_iter().flatten();
-        let said = known.find(|one| one["addresses"] == endpoint["addresses"]).and_then(|one| one.get("conditions"));
+        let previous =
+            known.find(|one| one["addresses"] == endpoint["addresses"]).and_then(|one| one.get("conditions"));
         let own = dns.filter(|_| endpoint["addresses"] == own).map(Readiness::conditions);
-        endpoint["conditions"] = own.or(said.cloned()).unwrap_or_else(|| Readiness::Down.conditions());
+        endpoint["conditions"] = own.or(previous.cloned()).unwrap_or_else(|| Readiness::Down.conditions());
     }
 }
 
@@ -203,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_speaks_for_its_own_dns_only() {
+    fn a_host_sets_only_its_own_dns_readiness() {
         let host = crate::config::tests::host(true);
         let one = |address: &str, ready: bool| json!({"addresses": [address], "conditions": {"ready": ready}});
         let own = host.address().ip().to_string();
@@ -214,7 +212,7 @@ mod tests {
                 &mut slice,
                 &before,
                 &host,
-                Some(if is_ready { Readiness::Ready } else { Readiness::Leaving }),
+                Some(if is_ready { Readiness::Ready } else { Readiness::Terminating }),
             );
             assert_eq!(
                 [0, 1, 2].map(|at| slice["endpoints"][at]["conditions"]["ready"] == true),

@@ -18,24 +18,26 @@ use self::decision::{Node, Role};
 pub use self::interfaces::watch;
 pub use self::moves::Moves;
 pub use self::record::Record;
+use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
 use crate::members::{self, Members};
-use crate::shared::{self, Shared};
 use crate::{addons, daemons, paths};
 
 /// Returns the changes that the node needs, and the host with them.
 pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> {
-    let (servers, mut node) = (Shared::known().unwrap_or_default().servers, Node::default());
-    node.role = match host.is_control_plane {
-        true if servers.keys().eq([host.name()]) => Role::OnlyControlPlane,
-        true => Role::OneOfSeveralControlPlanes,
-        false => Role::Worker,
-    };
-    (node.name, node.addresses) = (host.name().to_owned(), host.addresses().collect());
-    node.api_endpoints =
-        [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect();
+    let servers = ClusterState::cached().unwrap_or_default().servers;
     let others = servers.iter().filter(|(name, _)| *name != host.name());
-    node.reserved = others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect();
+    let node = Node {
+        name: host.name().to_owned(),
+        role: match host.is_control_plane {
+            true if servers.keys().eq([host.name()]) => Role::OnlyControlPlane,
+            true => Role::OneOfSeveralControlPlanes,
+            false => Role::Worker,
+        },
+        addresses: host.addresses().collect(),
+        api_endpoints: [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect(),
+        reserved: others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect(),
+    };
     let moves = decision::decide(&node, request, &interfaces::assigned()?, |former| interfaces::detect(&node, former))?;
     if moves.is_empty() {
         return Ok((moves, host.clone()));
@@ -47,7 +49,7 @@ pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> 
 
 /// Records which addresses the user specified, if the host is being set up.
 pub fn record_pinned(host: &Host) -> anyhow::Result<()> {
-    host.pinned_addresses.clone().map_or(Ok(()), |pinned| Record::new(pinned).save(paths::ADDRESSES))
+    host.pinned_addresses.clone().map_or(Ok(()), |pinned| Record { pinned, former: Vec::new() }.save(paths::ADDRESSES))
 }
 
 /// Returns the addresses that the last change replaced.
@@ -57,11 +59,9 @@ pub fn former() -> Vec<IpAddr> {
 
 /// Writes the addresses of `new` into the host's files.
 pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<()> {
-    let mut record = Record::new(pinned);
-    record.former = if moves.is_empty() { former() } else { moves.former() };
-    record.save(paths::ADDRESSES)?;
+    Record { pinned, former: if moves.is_empty() { former() } else { moves.former() } }.save(paths::ADDRESSES)?;
     if new.has_store() && !moves.is_empty() {
-        members::begin(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
+        members::write_initial_cluster(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
     }
     if new.is_control_plane {
         moves.apply_to_file(&paths::etc("cluster.json"))?;
@@ -76,9 +76,9 @@ pub fn publish(host: &Host) -> anyhow::Result<()> {
     }
     let api = host.api_at(host.address())?;
     let stored =
-        Shared::fetch(&api)?.servers.get(host.name()).map(|at| at.ip()).filter(|ip| *ip != host.address().ip());
+        ClusterState::fetch(&api)?.servers.get(host.name()).map(|at| at.ip()).filter(|ip| *ip != host.address().ip());
     let Some(stored) = stored else { return Ok(()) };
     let moves: Moves =
         former().into_iter().chain([stored]).flat_map(|old| host.addresses().map(move |new| (old, new))).collect();
-    [addons::CLUSTER_INFO, shared::PATH].into_iter().try_for_each(|path| moves.apply_to_config_map(&api, path))
+    [addons::CLUSTER_INFO, cluster_state::PATH].into_iter().try_for_each(|path| moves.apply_to_config_map(&api, path))
 }

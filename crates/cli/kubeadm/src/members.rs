@@ -1,42 +1,58 @@
 //! The store's members, one on each control-plane node. A new member is a learner until it has caught up, so a failed
 //! join does not affect the quorum.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context, ensure};
 use etcd_client::{Client, Member, MemberAddOptions};
 use host_setup::files::{self, PRIVATE};
-use host_setup::store_client::{self, TlsFiles, within};
+use host_setup::store_client::{self, TlsFiles, blocking};
 
+use crate::cluster_state::ClusterState;
 use crate::config::{External, Host};
 use crate::daemons::peer_url;
 use crate::paths::{self, PKI};
-use crate::shared::Shared;
 
+pub const CLIENT_PORT: u16 = 2379;
+pub const PEER_PORT: u16 = 2380;
+
+/// Returns the path of one of the store's certificates or keys.
+pub fn tls_file(name: &str) -> String {
+    format!("{PKI}/etcd/{name}")
+}
+
+pub fn connect(ip: IpAddr) -> anyhow::Result<Client> {
+    connect_at((ip, CLIENT_PORT).into())
+}
+
+pub fn connect_at(at: SocketAddr) -> anyhow::Result<Client> {
+    let [ca, cert, key] = ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"].map(tls_file);
+    store_client::connect(&format!("https://{at}"), TlsFiles::new(&ca, &cert, &key))
+}
+
+/// Lists the members that the connected one knows. This needs no quorum.
+pub fn list(client: &mut Client) -> anyhow::Result<Vec<Member>> {
+    Ok(blocking(client.member_list())?.members().to_vec())
+}
+
+pub fn address(member: &Member) -> Option<IpAddr> {
+    Some(member.peer_urls().first()?.strip_prefix("https://")?.parse::<SocketAddr>().ok()?.ip())
+}
+
+/// A connection to the store that a control-plane node uses.
 pub struct Members(Client);
 
-pub fn is_at(member: &Member, host: &Host) -> bool {
+fn is_at(member: &Member, host: &Host) -> bool {
     member.peer_urls().contains(&peer_url(host))
 }
 
 impl Members {
-    pub fn at(address: IpAddr) -> anyhow::Result<Self> {
-        Self::client_at(address).map(Self)
-    }
-
-    fn client_at(address: IpAddr) -> anyhow::Result<Client> {
-        let [ca_file, cert_file, key_file] =
-            ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"].map(|name| format!("{PKI}/etcd/{name}"));
-        let url = format!("https://{}", std::net::SocketAddr::new(address, 2379));
-        store_client::connect(&url, TlsFiles::new(&ca_file, &cert_file, &key_file))
-    }
-
     /// Connects to the store that this control-plane node's API server uses.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
         match &host.cluster.etcd.external {
             Some(external) => Self::of_external(external),
-            None => Self::at(host.address().ip()),
+            None => connect(host.address().ip()).map(Self),
         }
     }
 
@@ -44,17 +60,9 @@ impl Members {
         store_client::first_with_quorum(&external.endpoints, |url| store_client::connect(url, external.tls())).map(Self)
     }
 
-    pub fn among(addresses: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<Self> {
-        store_client::first_with_quorum(addresses, |address| Self::client_at(*address)).map(Self)
-    }
-
     /// Makes a read that needs a quorum.
     pub fn check(&mut self) -> anyhow::Result<()> {
         store_client::check_quorum(&mut self.0)
-    }
-
-    pub fn has(&mut self, key: &str) -> anyhow::Result<bool> {
-        Ok(within(self.0.get(key, None))?.count() > 0)
     }
 
     pub fn value(&mut self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
@@ -64,13 +72,13 @@ impl Members {
     /// Writes a key, or deletes it.
     pub fn set(&mut self, key: &str, value: Option<&[u8]>) -> anyhow::Result<()> {
         match value {
-            Some(value) => within(self.0.put(key, value, None)).map(drop),
-            None => within(self.0.delete(key, None)).map(drop),
+            Some(value) => blocking(self.0.put(key, value, None)).map(drop),
+            None => blocking(self.0.delete(key, None)).map(drop),
         }
     }
 
     pub fn list(&mut self) -> anyhow::Result<Vec<Member>> {
-        Ok(within(self.0.member_list())?.members().to_vec())
+        list(&mut self.0)
     }
 
     /// Adds this host as a member, and returns the value of `--initial-cluster`. A member at this address that has lost
@@ -86,10 +94,11 @@ impl Members {
              is permanently lost"
         );
         if let Some(before) = all.iter().find(|member| is_here(member)) {
-            within(self.0.member_remove(before.id()))?;
+            blocking(self.0.member_remove(before.id()))?;
         }
-        all =
-            within(self.0.member_add([&url], Some(MemberAddOptions::new().with_is_learner())))?.member_list().to_vec();
+        all = blocking(self.0.member_add([&url], Some(MemberAddOptions::new().with_is_learner())))?
+            .member_list()
+            .to_vec();
         let named = |member: &Member| match member.name() {
             _ if is_here(member) => format!("{name}={url}"),
             "" => format!("{:x}={}", member.id(), member.peer_urls().concat()),
@@ -101,13 +110,13 @@ impl Members {
     /// Gives the member with this host's name the host's peer URL.
     pub fn update_peer_url(&mut self, host: &Host) -> anyhow::Result<()> {
         let moved = self.list()?.into_iter().find(|member| member.name() == host.name() && !is_at(member, host));
-        moved.map_or(Ok(()), |member| within(self.0.member_update(member.id(), [peer_url(host)])).map(drop))
+        moved.map_or(Ok(()), |member| blocking(self.0.member_update(member.id(), [peer_url(host)])).map(drop))
     }
 
     pub fn promote(&mut self, host: &Host) -> anyhow::Result<()> {
         let own = self.list()?.into_iter().find(|member| is_at(member, host));
         match own.context("this host is not a store member: run `kubeadm reset` and join again")? {
-            learner if learner.is_learner() => within(self.0.member_promote(learner.id())).map(drop),
+            learner if learner.is_learner() => blocking(self.0.member_promote(learner.id())).map(drop),
             _ => Ok(()),
         }
     }
@@ -123,10 +132,10 @@ impl Members {
         self.remove_all(|member| is_at(member, host)).map(drop)
     }
 
-    fn remove_all(&mut self, is_meant: impl Fn(&Member) -> bool) -> anyhow::Result<bool> {
+    fn remove_all(&mut self, is_selected: impl Fn(&Member) -> bool) -> anyhow::Result<bool> {
         let mut all = self.list()?;
-        all.retain(is_meant);
-        all.iter().try_for_each(|member| within(self.0.member_remove(member.id())).map(drop))?;
+        all.retain(is_selected);
+        all.iter().try_for_each(|member| blocking(self.0.member_remove(member.id())).map(drop))?;
         Ok(!all.is_empty())
     }
 
@@ -137,7 +146,8 @@ impl Members {
 
 /// Connects to the store at any control-plane node except the named one.
 pub fn others(name: &str) -> anyhow::Result<Members> {
-    Members::among(Shared::known()?.servers.into_iter().filter(|(other, _)| other != name).map(|(_, at)| at.ip()))
+    let servers = ClusterState::cached()?.servers.into_iter().filter(|(other, _)| other != name);
+    store_client::first_with_quorum(servers.map(|(_, at)| at.ip()), |ip| connect(*ip)).map(Members)
 }
 
 /// Whether the other members have a quorum, and this host is not one of them.
@@ -146,14 +156,14 @@ pub fn has_left(host: &Host) -> bool {
 }
 
 /// Writes the `--initial-cluster` flags of this host's store.
-pub fn begin(members: &str, state: &str) -> anyhow::Result<()> {
+pub fn write_initial_cluster(members: &str, state: &str) -> anyhow::Result<()> {
     let text = format!("MEMBERS='--initial-cluster={members} --initial-cluster-state={state}'\n");
     files::write(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE)
 }
 
 /// Sets `--initial-cluster-state=existing`, so that a store that has lost its data does not start a new cluster. An
 /// empty store with the cluster's certificates would tell kubelets that there are no pods.
-pub fn never_found_again() -> anyhow::Result<()> {
+pub fn forbid_bootstrap() -> anyhow::Result<()> {
     let text = files::text(paths::STORE_MEMBERS)?.replace("state=new", "state=existing");
     files::ensure(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE).map(drop)
 }

@@ -6,14 +6,14 @@ use anyhow::Context;
 use client::kubeconfig::Kubeconfig;
 
 use crate::backup::revoked::{self, Change};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Timeouts};
 use crate::daemons;
 use crate::paths::{self, CURRENT};
 use crate::release::Release;
-use crate::sealed::Files;
-use crate::shared::Shared;
+use crate::shared_keys::Files;
 use crate::step::Step;
-use crate::token::Grant;
+use crate::token::ValidatedToken;
 
 /// A list of phases, with subphases named `phase/part`. A phase without steps on this host is still a valid name.
 #[derive(Default)]
@@ -58,10 +58,10 @@ impl Plan {
         let is_exact = self.0.iter().any(|(phase, _)| *phase == named);
         let named = named.trim_end_matches("/all");
         self.check_known(named)?;
-        let is_meant = |phase: &str| if is_exact { phase == named } else { is_within(phase, named) };
-        let mut steps = self.0.iter().filter(|(phase, _)| is_meant(phase)).flat_map(|(_, steps)| steps);
+        let is_selected = |phase: &str| if is_exact { phase == named } else { is_within(phase, named) };
+        let mut steps = self.0.iter().filter(|(phase, _)| is_selected(phase)).flat_map(|(_, steps)| steps);
         let starts = steps.any(|step| matches!(step, Step::Start(_)));
-        self.0.retain(|(phase, _)| is_meant(phase) || (starts && *phase == "install"));
+        self.0.retain(|(phase, _)| is_selected(phase) || (starts && *phase == "install"));
         Ok(self)
     }
 
@@ -104,10 +104,10 @@ impl Plan {
         self.then(phase, [Step::Start(units.collect())]).then("wait-control-plane", [Step::AwaitApi])
     }
 
-    /// Adds a step that uploads to the API. The store must be serving by then, whatever phases were skipped, so it is
-    /// also marked as initialized.
+    /// Adds a step that uploads to the API. The store must be serving by then, whatever phases were skipped, so this
+    /// also forbids it to bootstrap a new cluster.
     fn upload(self, phase: &'static str, host: &Host, step: Step) -> Self {
-        self.then(phase, [step]).store(phase, host, [Step::NeverFoundAgain])
+        self.then(phase, [step]).store(phase, host, [Step::ForbidBootstrap])
     }
 
     /// Prepares the host for another CNI plugin, and loads the images of built-in pods. Failures are warnings.
@@ -120,12 +120,12 @@ impl Plan {
             (host.is_control_plane && cluster.dns.has_pods()).then_some(Step::LoadDnsImage),
             cluster.has_monitoring().then_some(Step::LoadMonitoringImage),
         ];
-        self.then(phase, steps.into_iter().flatten().map(|step| Step::Try(Box::new(step))))
+        self.then(phase, steps.into_iter().flatten().map(Step::best_effort))
     }
 
     /// Failures are warnings, because the kubelet can still pull the images.
     fn images(self, phase: &'static str) -> Self {
-        self.then(phase, [Step::ImportImages, Step::EnsureSandboxImage].map(|step| Step::Try(Box::new(step))))
+        self.then(phase, [Step::ImportImages, Step::EnsureSandboxImage].map(Step::best_effort))
     }
 
     fn node(self, host: &Host) -> Self {
@@ -137,46 +137,52 @@ impl Plan {
             .then("kubelet-start/wait", [Step::AwaitNode])
     }
 
-    pub fn init(self, host: &Host, release: Release, tokens: Vec<Grant>, certificate_key: Option<String>) -> Self {
-        self.then("preflight", (!host.has_store()).then_some(Step::ReachStore))
+    pub fn init(
+        self,
+        host: &Host,
+        release: Release,
+        tokens: Vec<ValidatedToken>,
+        certificate_key: Option<String>,
+    ) -> Self {
+        self.then("preflight", (!host.has_store()).then_some(Step::CheckExternalEtcd))
             .then("preflight", host.virtual_ip().map(|_| Step::CheckVirtualIp))
-            .then("certs", [Step::MakeAuthorities])
+            .then("certs", [Step::CreateCas])
             .then("kubeconfig", [Step::Certificates(None)])
             .install(release)
-            .store("etcd/local", host, [Step::FoundStore])
-            .then("control-plane", [Step::MakeEncryptionKey])
+            .store("etcd/local", host, [Step::BootstrapStore])
+            .then("control-plane", [Step::CreateEncryptionKey])
             .api("control-plane", host)
             .upload("upload-config", host, Step::InitCluster(false))
             .then("upload-certs", certificate_key.map(Step::UploadCerts))
-            .then("bootstrap-token", tokens.into_iter().map(Step::Token))
+            .then("bootstrap-token", tokens.into_iter().map(Step::CreateToken))
             .then("addon", [Step::Addons(true)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
-            .then("scheduled-backups", [Step::ScheduleBackups, Step::Try(Box::new(Step::FirstBackup))])
+            .then("scheduled-backups", [Step::ScheduleBackups, Step::FirstBackup.best_effort()])
             .then("kubelet-finalize", [])
             .then("show-join-command", [])
     }
 
-    pub fn join(self, host: &Host, release: Release, shared: Shared, token: Kubeconfig) -> Self {
+    pub fn join(self, host: &Host, release: Release, shared: ClusterState, token: Kubeconfig) -> Self {
         let of_others = ["control-plane-prepare", "etcd-join", "wait-control-plane", "control-plane-join"];
         of_others
             .into_iter()
             .fold(self, |plan, phase| plan.then(phase, []))
-            .then("kubelet-start", [Step::Trust(shared), Step::Certificates(Some(Box::new(token)))])
+            .then("kubelet-start", [Step::TrustCa(shared), Step::Certificates(Some(Box::new(token)))])
             .install(release)
             .node(host)
     }
 
-    pub fn join_control_plane(self, host: &Host, release: Release, shared: Shared, secrets: Files) -> Self {
-        self.then("control-plane-prepare/download-certs", [Step::TakeSecrets(secrets)])
-            .then("control-plane-prepare/certs", [Step::Trust(shared), Step::Certificates(None)])
+    pub fn join_control_plane(self, host: &Host, release: Release, shared: ClusterState, secrets: Files) -> Self {
+        self.then("control-plane-prepare/download-certs", [Step::WriteSharedKeys(secrets)])
+            .then("control-plane-prepare/certs", [Step::TrustCa(shared), Step::Certificates(None)])
             .then("control-plane-prepare/kubeconfig", [])
             .install(release)
             .store("etcd-join", host, [Step::AddMember, Step::Start(vec!["kube-store"]), Step::PromoteMember])
             .api("control-plane-prepare/control-plane", host)
-            .upload("control-plane-join/announce", host, Step::Announce)
+            .upload("control-plane-join/announce", host, Step::RegisterApiServer)
             .node(host)
-            .then("control-plane-join/mark-control-plane", [Step::Announce, Step::MarkNode])
+            .then("control-plane-join/mark-control-plane", [Step::RegisterApiServer, Step::MarkNode])
             .then("control-plane-join/scheduled-backups", [Step::ScheduleBackups])
     }
 
@@ -185,15 +191,15 @@ impl Plan {
         let start_store = (host.has_store() && !revoked.is_empty()).then(|| Step::Start(vec!["kube-store"]));
         let revoke = start_store.into_iter().chain((!revoked.is_empty()).then_some(Step::Revoke(revoked)));
         self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])
-            .then("certs", [Step::TakeSecrets(secrets), Step::Certificates(None)])
+            .then("certs", [Step::WriteSharedKeys(secrets), Step::Certificates(None)])
             .store("etcd", host, [Step::CheckOldCluster(backup.to_owned())])
             .install(release)
-            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
+            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::BootstrapStore])
             .then(revoked::PHASE, revoke)
             .api("control-plane", host)
             .store("upload-config/fence", host, [Step::FenceOldCluster])
             .upload("upload-config", host, Step::InitCluster(true))
-            .then("upload-config", [Step::Try(Box::new(Step::DeleteLeaderLeases))])
+            .then("upload-config", [Step::DeleteLeaderLeases.best_effort()])
             .then("addon", [Step::Addons(false)])
             .then("kubelet-start/static-pods", [Step::RestoreManifests(backup.to_owned())])
             .node(host)
@@ -215,11 +221,11 @@ impl Plan {
     pub fn switch(host: &Host, to: &str, issues_certificates: bool) -> Self {
         // kube-certs starts even if it cannot issue the certificates that a new configuration needs.
         let issued = (host.is_control_plane && issues_certificates).then_some(Step::Certificates(None));
-        let plan = Self::default()
-            .then("switch", [Step::Link(CURRENT, to.to_owned()), Step::Try(Box::new(Step::UpdateFirewall))]);
+        let plan =
+            Self::default().then("switch", [Step::Link(CURRENT, to.to_owned()), Step::UpdateFirewall.best_effort()]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
-        let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
+        let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Disable(off))).pod_network("switch", host);
         plan.restart(&wanted).then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
@@ -241,17 +247,17 @@ impl Plan {
     /// The kube-podnet of `new` may be from a release that cannot remove the WireGuard routes.
     pub fn stop_encrypting(old: &Host, new: &Host) -> Self {
         let is_stopped = old.cluster.podnet.is_encrypted() && !new.cluster.podnet.is_encrypted();
-        Self::default().then("switch", is_stopped.then(|| Step::Try(Box::new(Step::RemoveWireguard))))
+        Self::default().then("switch", is_stopped.then(|| Step::RemoveWireguard.best_effort()))
     }
 
     /// Announced addresses stay on a host when its daemon stops, so that a restart does not interrupt Services.
     fn withdraw_pool(host: &Host) -> Option<Step> {
         let flags = host.cluster.address_pool().map(|arg| format!("--{}={}", arg.name, arg.value)).collect();
-        host.cluster.has_address_pool().then(|| Step::Try(Box::new(Step::WithdrawPool(flags))))
+        host.cluster.has_address_pool().then(|| Step::WithdrawPool(flags).best_effort())
     }
 
-    pub fn take_back(host: &Host, left: &str) -> Self {
-        Self::default().then("upload-config", host.is_control_plane.then(|| Step::TakeBackConfig(left.to_owned())))
+    pub fn revert_config(host: &Host, release: &str) -> Self {
+        Self::default().then("upload-config", host.is_control_plane.then(|| Step::RevertConfig(release.to_owned())))
     }
 
     pub fn upgraded(host: &Host, uploads: bool) -> Self {
@@ -265,24 +271,23 @@ impl Plan {
     /// Plans a reset. A member that could not be removed from the store keeps its data, because the others may need its
     /// vote.
     pub fn reset(host: &Host, is_last: bool, store: Option<PathBuf>, keys: Option<PathBuf>) -> Self {
-        let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Backups are kept, because a restore begins with a reset.
         let [data @ .., releases] = crate::cleanup::DIRECTORIES;
         let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()
             .then("preflight", [])
-            .then("stop", [attempt(Step::Stop(fleet::UNITS.into()))])
-            .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
+            .then("stop", [Step::Disable(fleet::UNITS.into()).best_effort()])
+            .then("stop", [Step::Stop(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
-            .then("cleanup-node", [attempt(Step::StopBackups), Step::Stop(daemons::all())])
+            .then("cleanup-node", [Step::StopBackups.best_effort(), Step::Disable(daemons::all())])
             // Verifying the backup may need a KMS plugin that runs as a pod.
             .then("cleanup-node/save-store", store.map(Step::SaveStore))
-            .then("cleanup-node", [attempt(Step::RemovePods)].into_iter().chain(keys.map(Step::SaveKeys)))
-            .then("cleanup-node/move-backups", host.is_control_plane.then(|| attempt(Step::MoveBackups)))
-            .then("cleanup-node", [attempt(Step::CloseFirewall), attempt(Step::RemoveRules)])
-            .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([attempt(Step::UndoCniSetup)]))
-            .then("cleanup-node", [attempt(Step::RemoveRegistries)])
+            .then("cleanup-node", [Step::RemovePods.best_effort()].into_iter().chain(keys.map(Step::SaveKeys)))
+            .then("cleanup-node/move-backups", host.is_control_plane.then(|| Step::MoveBackups.best_effort()))
+            .then("cleanup-node", [Step::CloseFirewall.best_effort(), Step::RemoveRules.best_effort()])
+            .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([Step::UndoCniSetup.best_effort()]))
+            .then("cleanup-node", [Step::RemoveRegistries.best_effort()])
             .then("cleanup-node", remove)
     }
 }
@@ -302,7 +307,7 @@ mod tests {
     fn init(host: &Host) -> Plan {
         let asked =
             crate::config::BootstrapToken { token: Some("abcdef.sesamesesamesesa".into()), ..Default::default() };
-        let grant = Grant::new(&asked, jiff::Timestamp::UNIX_EPOCH).expect("valid");
+        let grant = ValidatedToken::new(&asked, jiff::Timestamp::UNIX_EPOCH).expect("valid");
         Plan::default().init(
             host,
             Release::new(host, "/x".into(), "1").expect("a release"),
@@ -312,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn phases_are_skipped_by_name_and_no_step_tells_a_secret() {
+    fn phases_are_skipped_by_name_and_no_step_prints_a_secret() {
         let plan = init(&host(true));
         assert!(plan.0.iter().flat_map(|(_, steps)| steps).all(|step| !step.to_string().contains("sesame")));
         let plan = plan

@@ -17,22 +17,15 @@ const MARKERS: [&str; 7] = [
     "status unknown for quota",
     "violates PodSecurity",
 ];
-/// How long a node may take to report itself before each check for a refusal.
+/// The time between two checks for a refusal.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// A webhook may take 30 s to fail.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The error of a write that admission refused, or delayed beyond the client's [limit](Api::with_write_limit).
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct Refused(pub(super) String);
-
-impl std::fmt::Display for Refused {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Refused {}
 
 impl Refused {
     pub(super) fn is_message(message: &str) -> bool {
@@ -55,7 +48,7 @@ impl Refused {
     }
 }
 
-/// Finds out whether admission keeps a kubelet from reporting itself, while a command waits for that.
+/// Checks at intervals whether admission refuses a kubelet's writes, while a command waits for its Node to be Ready.
 #[derive(Debug)]
 pub struct NodeProbe {
     last: Instant,

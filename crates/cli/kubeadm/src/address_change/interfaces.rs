@@ -20,11 +20,7 @@ const CHECK_DELAY: Duration = Duration::from_secs(10);
 
 pub fn assigned() -> anyhow::Result<Vec<IpAddr>> {
     let all = nix::ifaddrs::getifaddrs().context("failed to list the host's addresses")?;
-    let addresses = all.filter_map(|entry| entry.address).filter_map(|address| {
-        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-        v4.or(address.as_sockaddr_in6().map(|v6| v6.ip().into()))
-    });
-    Ok(addresses.collect())
+    Ok(all.filter_map(|entry| crate::node_addresses::ip_of(entry.address?)).collect())
 }
 
 /// Finds the address that replaces `former`.
@@ -36,7 +32,7 @@ pub fn detect(node: &Node, former: IpAddr) -> anyhow::Result<IpAddr> {
         return daemon::flags::own_address(former.is_ipv6(), None);
     }
     let endpoints = node.api_endpoints.iter().flat_map(|endpoint| endpoint.to_socket_addrs().into_iter().flatten());
-    // A load balancer on this host says nothing about the network.
+    // A connection to a load balancer on loopback does not show this host's address.
     let endpoints = endpoints.filter(|at| at.is_ipv4() == former.is_ipv4() && !at.ip().is_loopback());
     let source = |at| Some(TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).ok()?.local_addr().ok()?.ip());
     endpoints.take(MAX_ENDPOINTS).find_map(source).context("no API server is reachable from its other addresses")

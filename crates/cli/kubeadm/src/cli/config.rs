@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use host_setup::{files, system, yaml};
+use host_setup::{files, yaml};
 use serde_json::json;
 
-use super::Source;
+use super::ImageArgs;
 use crate::config::{self, Host, JoinConfiguration, Purpose, ResetConfiguration};
-use crate::token::Grant;
+use crate::runtime;
+use crate::token::ValidatedToken;
 use crate::{daemons, images, paths};
 
 #[derive(Debug, Subcommand)]
@@ -53,7 +54,7 @@ pub struct Images {
     #[arg(long)]
     cri_socket: Option<String>,
     #[command(flatten)]
-    source: Source,
+    source: ImageArgs,
 }
 
 impl Config {
@@ -103,7 +104,7 @@ fn validate(path: &Path) -> anyhow::Result<Host> {
         run.joining.into_iter().flat_map(|it| [it.discovery.bootstrap_token.token, it.discovery.tls_bootstrap_token]);
     for token in to_join.map(|token| config::BootstrapToken { token, ..Default::default() }).chain(run.bootstrap_tokens)
     {
-        Grant::new(&token, jiff::Timestamp::now())?;
+        ValidatedToken::new(&token, jiff::Timestamp::now())?;
     }
     if host.name().is_empty() {
         host.local.node_registration.name = "node".to_owned();
@@ -124,9 +125,9 @@ impl Images {
         if self.verb == "import" {
             return images::import(&socket, paths::IMAGES.as_ref()).and(images::ensure_sandbox(&socket));
         }
-        let image = self.source.check().and_then(|_| host_setup::runtime::sandbox_image(&socket))?;
+        let image = self.source.check().and_then(|_| runtime::sandbox_image(&socket))?;
         if self.verb == "pull" {
-            system::pull(&socket, &image)?;
+            runtime::pull(&socket, &image)?;
             print!("[config/images] Pulled ");
         }
         println!("{image}");

@@ -1,7 +1,5 @@
 //! Output as a table, JSON or YAML.
 
-use std::io::Write as _;
-
 use jiff::SignedDuration;
 use serde_json::Value;
 
@@ -31,16 +29,8 @@ impl Output {
     }
 }
 
-/// Asks a question on the terminal. Anything but yes, including the end of the input, is no.
-pub fn confirm(question: &str) -> anyhow::Result<bool> {
-    print!("{question} [y/N]: ");
-    std::io::stdout().flush()?;
-    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
-}
-
 /// Formats a remaining time in its largest unit.
-pub fn left(time: SignedDuration) -> String {
+pub fn remaining_time(time: SignedDuration) -> String {
     let units = [(365 * 86_400, 'y'), (86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
     let unit = units.into_iter().find(|(seconds, _)| time.as_secs() >= *seconds);
     unit.map_or_else(|| "<invalid>".to_owned(), |(seconds, unit)| format!("{}{unit}", time.as_secs() / seconds))

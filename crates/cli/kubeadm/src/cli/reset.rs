@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::Args;
-use host_setup::files;
+use host_setup::{files, system};
 
-use super::{Steps, carry_out, output, phase, set};
+use super::{PhaseArgs, phase, run_phases, set};
+use crate::cluster_state::ClusterState;
 use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
-use crate::shared::Shared;
-use crate::{backup, cleanup, fence, host_volumes, paths, removal};
+use crate::{backup, cleanup, fence, paths, removal, volumes};
 
 const OTHERS_ARE_OFF: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
     Reset it only for a restore; `kubeadm recover quorum` continues a cluster whose other control-plane nodes are lost.";
@@ -43,7 +43,7 @@ pub struct Reset {
     #[arg(long, hide = true)]
     ignore_preflight_errors: Vec<String>,
     #[command(flatten)]
-    steps: Steps,
+    steps: PhaseArgs,
 }
 
 impl Reset {
@@ -76,7 +76,7 @@ impl Reset {
         let leaves = if host.is_control_plane { !has_nothing_to_leave } else { !host.name().is_empty() };
         if leaves
             && !skips("preflight")
-            && let Ok(volumes) = host_volumes::of(&host, None)
+            && let Ok(volumes) = volumes::of(&host, None)
         {
             volumes.check_reset(host.name(), self.abandon_volumes)?;
         }
@@ -88,13 +88,13 @@ impl Reset {
             })?;
         }
         let occasion = if fence::is_set() { "superseded" } else { "reset" };
-        let store = (!backup::stopped::data().is_empty()).then(|| backup::place(occasion));
+        let store = (!backup::stopped::data_dirs().is_empty()).then(|| backup::new_path(occasion));
         let may_have_last_keys = (has_nothing_to_leave || skips("remove-etcd-member"))
             && host.is_control_plane
             && !host.has_store()
             && std::path::Path::new(paths::ENCRYPTION).exists();
-        carry_out(
-            Plan::reset(&host, has_nothing_to_leave, store, may_have_last_keys.then(|| backup::place("keys"))),
+        run_phases(
+            Plan::reset(&host, has_nothing_to_leave, store, may_have_last_keys.then(|| backup::new_path("keys"))),
             phase.as_deref().map(|phase| if phase == "cleanup-node" { "cleanup-node/all" } else { phase }),
             &run,
             &host,
@@ -131,7 +131,7 @@ fn preflight() -> anyhow::Result<()> {
 fn is_last(host: &Host) -> bool {
     let members = host.has_store().then(|| Members::of(host).and_then(|mut store| store.list()).ok()).flatten();
     let voters = members.iter().flatten().filter(|member| !member.is_learner()).count();
-    voters <= 1 && Shared::known().unwrap_or_default().servers.keys().all(|name| name == host.name())
+    voters <= 1 && ClusterState::cached().unwrap_or_default().servers.keys().all(|name| name == host.name())
 }
 
 fn has_backups(directory: &str) -> bool {
@@ -142,6 +142,6 @@ fn has_backups(directory: &str) -> bool {
 fn confirm(loss: &str) -> anyhow::Result<()> {
     let question =
         format!("{loss} will be deleted. PersistentVolumes and backups are kept. Are you sure you want to proceed?");
-    ensure!(output::confirm(&question)?, "aborted reset operation");
+    ensure!(system::confirm(std::io::stdout(), &question)?, "aborted reset operation");
     Ok(())
 }

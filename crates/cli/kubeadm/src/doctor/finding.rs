@@ -1,7 +1,5 @@
 //! The results of checks, and their output format. No IO.
 
-use std::fmt;
-
 /// A check that returns a text with this prefix did not run.
 const SKIPPED: &str = "skipped: ";
 /// The most names that [`names`] lists.
@@ -18,7 +16,8 @@ pub(super) enum Status {
 }
 
 /// One line of the report. A check can return it as its error, to choose its own status and fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Finding {
     pub(super) status: Status,
     pub(super) text: String,
@@ -44,12 +43,11 @@ impl Finding {
         Self::new(Status::Warn, text)
     }
 
-    /// The check failed.
     pub fn fail(text: impl Into<String>) -> Self {
         Self::new(Status::Fail, text)
     }
 
-    /// Replaces the usual fix of the check.
+    /// Overrides the check's default fix.
     #[must_use]
     pub fn with_fix(self, fix: impl Into<String>) -> Self {
         Self { fix: Some(fix.into()), ..self }
@@ -74,7 +72,7 @@ impl Finding {
     }
 
     /// Formats the finding for a terminal. Its text may come from the cluster, so control characters are escaped.
-    pub(super) fn render(&self, check: &str, usual_fix: &str) -> String {
+    pub(super) fn render(&self, check: &str, default_fix: &str) -> String {
         let status = match self.status {
             Status::Ok => "ok",
             Status::Skip => "skip",
@@ -82,18 +80,10 @@ impl Finding {
             Status::Fail => "FAIL",
         };
         let line = format!("{status:<5} {check:<17} {}\n", inspect::escape(&self.text));
-        let fix = self.fix.as_deref().unwrap_or(usual_fix);
+        let fix = self.fix.as_deref().unwrap_or(default_fix);
         if self.is_problem() { format!("{line}{:24}fix: {}\n", "", inspect::escape(fix)) } else { line }
     }
 }
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Finding {}
 
 /// Joins the first few names, and counts the others.
 pub(super) fn names(all: &[&str]) -> String {
@@ -116,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_has_its_own_fix_or_the_usual_one() {
+    fn a_failure_has_its_own_fix_or_the_default() {
         let fix =
             |error| Finding::of(Err(error)).render("Store", "usual").lines().last().map(|it| it.trim().to_owned());
         assert_eq!(fix(anyhow::anyhow!("down")).as_deref(), Some("fix: usual"));

@@ -1,9 +1,10 @@
 //! Checks the kernel features that the host's configuration needs.
 
+use host_setup::files;
 use host_setup::kernel::{self, Feature};
-use host_setup::{files, runtime};
 
 use crate::config::{Host, PodnetMode};
+use crate::runtime;
 
 pub fn features(host: &Host) -> anyhow::Result<String> {
     let (has_podnet, has_proxy) = (!host.cluster.podnet.is_off(), !host.cluster.proxy.is_off());
@@ -17,5 +18,5 @@ pub fn features(host: &Host) -> anyhow::Result<String> {
         (if host.proxy["mode"] == "nftables" { Feature::NftablesProxy } else { Feature::IptablesProxy }, has_proxy),
     ];
     let used = Vec::from_iter(used.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)));
-    super::none_of(kernel::problems(&used), "no required module or cgroup controller is missing")
+    super::fail_on_any(kernel::problems(&used), "no required module or cgroup controller is missing")
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use api::meta;
 use host_setup::rest::Api;
 use host_setup::system::in_parallel;
 use jiff::Timestamp;
@@ -23,6 +24,7 @@ use self::report::Report;
 use super::dns;
 use super::finding::Finding;
 use super::runner::Check;
+use crate::runtime;
 
 /// The parts of the time limit that follow the start of the pods.
 const TRAFFIC: Duration = Duration::from_millis(3500);
@@ -37,29 +39,17 @@ const MIN_START: Duration = Duration::from_secs(5);
 
 /// Where the probe pods run, and what they should reach.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Settings {
-    /// The namespace of the pods.
     pub namespace: String,
     /// This host's node.
     pub node: String,
     /// This host's CRI endpoint.
     pub cri_socket: String,
-    /// The cluster's DNS domain.
     pub dns_domain: String,
     /// The cluster IP of the Service `kubernetes`.
     pub api_service: IpAddr,
     /// Whether the built-in DNS is enabled. If not, the cluster may have no DNS on purpose.
     pub has_built_in_dns: bool,
-}
-
-impl Settings {
-    /// Uses `kube-system`, and the defaults of a new cluster.
-    pub fn new(node: &str, cri_socket: &str, api_service: IpAddr) -> Self {
-        let (node, cri_socket) = (node.to_owned(), cri_socket.to_owned());
-        let (namespace, dns_domain) = ("kube-system".to_owned(), "cluster.local".to_owned());
-        Self { namespace, node, cri_socket, dns_domain, api_service, has_built_in_dns: true }
-    }
 }
 
 /// Returns the checks `PodCreate`, `PodStart`, `PodDNS`, `PodService` and `PodNetwork`, which end within `limit` from
@@ -140,14 +130,14 @@ impl Run {
     }
 
     /// Returns a client whose requests end at `deadline`.
-    fn until(&self, deadline: Instant) -> Api {
+    fn api_until(&self, deadline: Instant) -> Api {
         self.api.with_timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
     fn report(self) -> anyhow::Result<Report> {
         let started_by = self.end - CLEANUP - TRAFFIC;
-        let image = host_setup::runtime::sandbox_image(&self.settings.cri_socket)?;
-        let nodes = self.until(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
+        let image = runtime::sandbox_image(&self.settings.cri_socket)?;
+        let nodes = self.api_until(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
         let chosen = pod::choose(&nodes, &self.settings.node);
         ensure!(!chosen.is_empty(), "no node is Ready");
         ensure!(Instant::now() + MIN_START < started_by, "too little time was left: raise --timeout");
@@ -184,11 +174,11 @@ impl Run {
         let api = self.api.with_timeout(Duration::from_secs(seconds) + LOOKUP);
         let created = api.post(&self.path(&format!("pods?timeout={seconds}s")), &manifest);
         let object = created.map_err(|error| Rejection::of(&format!("{error:#}")))?;
-        Ok(Probe { node: pod::name(node).to_owned(), state: pod::state(&object), object })
+        Ok(Probe { node: meta::name(node).to_owned(), state: pod::state(&object), object })
     }
 
     fn webhooks(&self) -> Vec<Value> {
-        let api = self.until((self.end - LOOKUP).min(Instant::now() + TRAFFIC));
+        let api = self.api_until((self.end - LOOKUP).min(Instant::now() + TRAFFIC));
         let list = |kind| api.list(&format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations"));
         in_parallel(["mutating", "validating"], list).into_iter().flatten().flatten().collect()
     }
@@ -199,9 +189,9 @@ impl Run {
         while probes.iter().any(is_starting) && Instant::now() < deadline {
             ensure!(!interrupt::is_requested(), "interrupted");
             std::thread::sleep(POLL);
-            let listed = self.until(deadline + TRAFFIC).list(&self.own_pods())?;
+            let listed = self.api_until(deadline + TRAFFIC).list(&self.own_pods())?;
             for probe in probes.iter_mut().filter(|probe| is_starting(probe)) {
-                match listed.iter().find(|pod| pod::name(pod) == pod::name(&probe.object)) {
+                match listed.iter().find(|pod| meta::name(pod) == meta::name(&probe.object)) {
                     Some(pod) => (probe.state, probe.object) = (pod::state(pod), pod.clone()),
                     None => probe.state = State::NotRun("something deleted the pod".to_owned()),
                 }
@@ -232,7 +222,7 @@ impl Run {
         let others = Vec::from_iter(probes.iter().filter(|probe| probe.node != *node && probe.has_network()));
         let policies = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
         let send = || {
-            let policies = self.until(deadline).list(&policies).context("cannot list NetworkPolicies")?;
+            let policies = self.api_until(deadline).list(&policies).context("cannot list NetworkPolicies")?;
             let sandbox = Sandbox::find(cri_socket, &own.object, deadline.saturating_duration_since(Instant::now()))?;
             let server = dns::name_server(&sandbox.resolv_conf()?);
             let tests: [&(dyn Fn() -> Result<String, String> + Sync); 3] =
@@ -298,15 +288,15 @@ impl Run {
 
     /// Deletes this run's pods, and those that earlier runs could not. Warns if some of this run's may remain.
     fn clean_up(&self, has_pods: bool) -> Option<Finding> {
-        let api = self.until(self.end - LOOKUP);
-        let sweep = || {
+        let api = self.api_until(self.end - LOOKUP);
+        let delete_leftovers = || {
             let all = api.list(&self.path(&format!("pods?labelSelector={LABEL}")))?;
             let old = all.iter().filter(|pod| pod::is_leftover(pod, Timestamp::now())).take(pod::MAX_NODES);
-            let api = self.until(self.end - LOOKUP);
-            anyhow::Ok(in_parallel(old, |pod| api.delete(&self.path(&format!("pods/{}", pod::name(pod))))))
+            let api = self.api_until(self.end - LOOKUP);
+            anyhow::Ok(in_parallel(old, |pod| api.delete(&self.path(&format!("pods/{}", meta::name(pod))))))
         };
         let deleted = std::thread::scope(|scope| {
-            scope.spawn(sweep);
+            scope.spawn(delete_leftovers);
             api.delete(&self.own_pods())
         });
         let error = deleted.err().filter(|_| has_pods)?;

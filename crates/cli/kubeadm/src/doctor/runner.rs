@@ -22,9 +22,7 @@ impl Check {
 
 /// Which findings are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Show {
-    /// Every finding.
     All,
     /// Failures and warnings.
     Problems,

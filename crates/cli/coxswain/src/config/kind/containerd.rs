@@ -1,12 +1,13 @@
 //! Translates the registry settings in kind's `containerdConfigPatches`.
 
 use anyhow::anyhow;
+use host_setup::registry_syntax;
 use host_setup::rest::each;
 use serde_json::Value;
 use url::Host;
 
 use super::translation::{NOT_MOUNTED, Translation, source_of, take, text};
-use crate::node_layout::Layout;
+use crate::node_layout::REGISTRIES;
 use crate::registries::{self, Registry};
 
 /// The plugins that pull images in versions 2 and 3 of containerd's configuration.
@@ -19,14 +20,14 @@ pub fn apply(out: &mut Translation, path: &str, patch: &str) -> anyhow::Result<(
     take(&mut patch, "/version");
     for plugin in PLUGINS {
         let Some(section) = patch.pointer_mut(&format!("/plugins/{plugin}/registry")) else { continue };
-        if section["config_path"].as_str() == Layout::standard().registries.to_str() {
+        if section["config_path"] == REGISTRIES.path {
             take(section, "/config_path");
         }
         for (host, entry) in hosts(section, "mirrors") {
             mirrors(out, path, host, entry);
         }
         for (host, entry) in hosts(section, "configs") {
-            access(out, path, host, entry);
+            tls_and_auth(out, path, host, entry);
         }
     }
     out.ignore_rest(path, &patch);
@@ -43,9 +44,9 @@ fn mirrors(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
     let mut urls = Vec::new();
     for (index, url) in each(&take(entry, "/endpoint")).map(text).enumerate() {
         let path = format!("{path} endpoint[{index}] of {host}");
-        let is_container = registries::parse_url(&url)
+        let is_container = registry_syntax::parse_url(&url)
             .is_some_and(|url| matches!(url.host(), Some(Host::Domain(name)) if !name.contains('.')));
-        if registries::loopback(&url).is_some() {
+        if registry_syntax::loopback(&url).is_some() {
             out.ignore(&path, "a mirror cannot be on the node's own loopback interface");
         } else if is_container {
             out.ignore(
@@ -59,7 +60,7 @@ fn mirrors(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
     out.file.config.registries.entry(host.to_owned()).or_default().mirrors = urls;
 }
 
-fn access(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
+fn tls_and_auth(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
     let skips_verification = take(entry, "/tls/insecure_skip_verify") == true;
     let [ca, username, password] = ["/tls/ca_file", "/auth/username", "/auth/password"]
         .map(|pointer| take(entry, pointer).as_str().map(str::to_owned));

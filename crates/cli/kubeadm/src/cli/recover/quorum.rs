@@ -1,26 +1,26 @@
 //! `recover quorum`.
 
+use std::io::stdout;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use host_setup::system::systemctl;
-use store_recovery::quorum;
-use store_recovery::rebuild::{self, Rebuild};
+use host_setup::system::{confirm, systemctl};
 
-use crate::cli::output::confirm;
+use crate::cluster_state::ClusterState;
 use crate::config::Host;
-use crate::daemons::{self, KEEPER, VIRTUAL_IP};
+use crate::daemons::{self, CERTS_UNIT, VIRTUAL_IP};
 use crate::members::Members;
 use crate::paths::{CURRENT, SNAPSHOTS, STORE, SUPERSEDED};
 use crate::plan::Plan;
-use crate::shared::Shared;
 use crate::step::Step;
+use crate::store_recovery::quorum;
+use crate::store_recovery::rebuild::{self, Rebuild};
 use crate::{backup, fence};
 
 /// The units that make the API reachable, and the others that must not run until it has a new epoch.
 const API: [&str; 3] = ["kube-store", "kube-apiserver", VIRTUAL_IP];
-const WRITERS: [&str; 3] = [KEEPER, "kube-controller-manager", "kube-scheduler"];
+const WRITERS: [&str; 3] = [CERTS_UNIT, "kube-controller-manager", "kube-scheduler"];
 
 #[derive(Debug, Args)]
 pub struct Quorum {
@@ -35,7 +35,8 @@ pub struct Quorum {
 impl Quorum {
     pub fn run(self, host: &Host) -> anyhow::Result<()> {
         ensure!(!fence::is_set(), "the cluster was already recovered without this node: see {SUPERSEDED}");
-        let (rebuild, known) = (Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))?, Shared::known()?);
+        let (rebuild, known) =
+            (Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))?, ClusterState::cached()?);
         let (stopped, running): (Vec<_>, Vec<_>) =
             daemons::names(host).into_iter().partition(|unit| API.contains(unit) || WRITERS.contains(unit));
         let is_resumed = rebuild::is_unfinished(STORE.as_ref());
@@ -48,7 +49,7 @@ impl Quorum {
             println!("Other control-plane nodes have joined since the recovery, so it is complete.");
             return rebuild.clean_up();
         }
-        Plan::default().then("recover", [Step::Pause(stopped.clone())]).run(host, false)?;
+        Plan::default().then("recover", [Step::Stop(stopped.clone())]).run(host, false)?;
         if let Some(Err(error)) = lost.map(|lost| prepare(host, &rebuild, &known.epoch, &lost)) {
             rebuild.clean_up().and(systemctl("start --no-block", &stopped)).with_context(|| format!("{error:#}"))?;
             return Err(error.context("the store was not changed"));
@@ -57,7 +58,7 @@ impl Quorum {
             let lost = rebuild.swap()?.into_iter().filter(|name| name != host.name()).collect();
             // No kubeconfig of this host may lead to the others, in case they come back now.
             let servers = [(host.name().to_owned(), host.address())].into();
-            Shared { servers, ..known.clone() }.after(&known).save_cache()?;
+            ClusterState { servers, ..known.clone() }.with_former_servers(&known).save_cache()?;
             restart(stopped, running, lost).run(host, false)?;
             rebuild.clean_up()
         };
@@ -66,8 +67,8 @@ impl Quorum {
         Ok(())
     }
 
-    /// Checks that the other members are unreachable, and has their removal confirmed.
-    fn ask(&self, host: &Host, known: &Shared) -> anyhow::Result<quorum::Members> {
+    /// Checks that the other members are unreachable, and asks the user to confirm their removal.
+    fn ask(&self, host: &Host, known: &ClusterState) -> anyhow::Result<quorum::Members> {
         ensure!(!known.epoch.is_empty(), "this node has never synced with its cluster: use another node");
         let servers = known.servers.iter().map(|(name, server)| (server.ip(), name.clone())).collect();
         let lost = quorum::lost_members(host.address().ip(), servers)?;
@@ -77,13 +78,13 @@ impl Quorum {
             quorum::describe(&lost),
             host.name()
         );
-        ensure!(self.force || self.dry_run || confirm("Force a quorum?")?, "aborted; nothing was changed");
+        ensure!(self.force || self.dry_run || confirm(stdout(), "Force a quorum?")?, "aborted; nothing was changed");
         Ok(lost)
     }
 }
 
 fn save(host: &Host, snapshot: &Path) -> anyhow::Result<()> {
-    let path = backup::place("quorum");
+    let path = backup::new_path("quorum");
     backup::pack(host, &path, &[(backup::SNAPSHOT, snapshot)])?;
     println!("[backup] saved {}", path.display());
     Ok(())
@@ -98,12 +99,11 @@ fn prepare(host: &Host, rebuild: &Rebuild, epoch: &str, lost: &quorum::Members) 
 /// Starts the cluster with a new epoch, as a restore does, so that workers restart their daemons.
 fn restart(stopped: Vec<&'static str>, running: Vec<&'static str>, lost: Vec<String>) -> Plan {
     let (api, writers): (Vec<_>, Vec<_>) = stopped.into_iter().partition(|unit| API.contains(unit));
-    let attempt = |step| Step::Try(Box::new(step));
     Plan::default()
         .then("control-plane", [Step::Certificates(None), Step::Start(api), Step::AwaitApi])
         .then("upload-config", [Step::InitCluster(true), Step::Addons(false)])
         .then("restart", [Step::Start(writers)].into_iter().chain(running.into_iter().map(Step::Restart)))
-        .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(attempt))
+        .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(Step::best_effort))
         .then("restart", [Step::AwaitNode])
-        .then("scheduled-backups", [attempt(Step::FirstBackup)])
+        .then("scheduled-backups", [Step::FirstBackup.best_effort()])
 }

@@ -1,0 +1,121 @@
+//! The administrator's own files that a control plane may need to start: those in `/etc/kubernetes` that kubeadm did
+//! not create, and those that `extraArgs` name elsewhere.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+use crate::config::{Host, Servers};
+use crate::deferred;
+use crate::paths::{self, ETC, PKI};
+
+/// Directories with data or logs, which a symlink does not bring into a backup.
+const NOT_CONFIGURATION: [&str; 10] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/var/log",
+    local_volumes::DEFAULT_PARENT,
+    paths::BACKUPS,
+    paths::KUBELET,
+    paths::RELEASES,
+    paths::SNAPSHOTS,
+    paths::STORE,
+];
+
+pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
+    // Symlinked directories give our files other names.
+    let real = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    let ours = BTreeSet::from_iter(managed_files(host).iter().filter_map(|path| real(path)));
+    let logs = Vec::from_iter(in_extra_args(host, true).iter().filter_map(|path| real(path)));
+    let is_users = |path: &PathBuf| {
+        real(path).is_some_and(|path| !ours.contains(&path) && !logs.iter().any(|log| is_log(&path, log)))
+            && host_setup::files::target_of_draft(path).is_none()
+    };
+    let all = files_below(ETC.as_ref(), &[])?.into_iter().chain(in_extra_args(host, false));
+    Ok(all.filter(|path| path.is_file()).filter(is_users).collect())
+}
+
+/// Whether `path` is the `log`, or was rotated from it as `STEM-TIME.EXTENSION`.
+fn is_log(path: &Path, log: &Path) -> bool {
+    let rotated = format!("{}-2", log.with_extension("").display());
+    path == log || path.to_string_lossy().starts_with(&rotated)
+}
+
+/// Lists the files below `dir`, following symlinks. `entered` has the real paths of the directories that led to it.
+fn files_below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+    let context = || format!("cannot read {}", dir.display());
+    let real = dir.canonicalize().with_context(context)?;
+    let is_data = |data: &str| {
+        let data = Path::new(data).canonicalize().unwrap_or_else(|_| data.into());
+        real.starts_with(&data) || data.starts_with(&real)
+    };
+    let is_loop = entered.iter().any(|outer| outer.starts_with(&real));
+    if is_loop || (!entered.is_empty() && dir.is_symlink() && NOT_CONFIGURATION.into_iter().any(is_data)) {
+        eprintln!("warning: the backup does not follow {}, which leads to data, logs or its parent", dir.display());
+        return Ok(Vec::new());
+    }
+    let (mut all, entered) = (Vec::new(), [entered, &[real]].concat());
+    for entry in std::fs::read_dir(dir).with_context(context)? {
+        match entry?.path() {
+            path if path.is_dir() => all.extend(files_below(&path, &entered)?),
+            path => all.push(path),
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the paths in `extraArgs`: either those of `logs`, or all others.
+fn in_extra_args(host: &Host, logs: bool) -> Vec<PathBuf> {
+    let cluster = &host.cluster;
+    let all = [&cluster.api_server.extra_args, &cluster.controller_manager.extra_args, &cluster.scheduler.extra_args];
+    let args = all.into_iter().flatten().chain(&cluster.etcd.local.extra_args);
+    let values = args.filter(|arg| arg.name.contains("log-") == logs).flat_map(|arg| arg.value.split([',', ':']));
+    values.filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
+}
+
+/// The files that a restore regenerates, or takes from [`Host::secrets`].
+fn managed_files(host: &Host) -> BTreeSet<PathBuf> {
+    let wanted = host.wanted(&Servers::new());
+    let pairs =
+        wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
+    let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
+    let records = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED, paths::DOWNTIMES];
+    let records = records.into_iter().chain(deferred::FILES).map(str::to_owned);
+    let all = pairs.chain(kubeconfigs).chain(records).chain(host.secrets()).map(|name| paths::etc(&name));
+    all.flat_map(|path| [host.locate(&path), path]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Arg;
+
+    #[test]
+    fn flags_name_files_in_lists_and_no_logs() {
+        let mut host = crate::config::tests::host(true);
+        let given =
+            [("audit-log-path", "/a.log"), ("tls-sni-cert-key", "/b.crt,/b.key:b.example"), ("event-ttl", "1h")];
+        host.cluster.api_server.extra_args =
+            given.map(|(name, value)| Arg { name: name.into(), value: value.into() }).into();
+        assert_eq!(in_extra_args(&host, false), ["/b.crt", "/b.key"].map(PathBuf::from));
+        let is_log = |path: &str| is_log(path.as_ref(), &in_extra_args(&host, true)[0]);
+        assert_eq!(["/a.log", "/a-2026-01-01T00-00-00.000.log", "/a-policy.yaml"].map(is_log), [true, true, false]);
+    }
+
+    #[test]
+    fn symlinks_are_followed_except_into_loops_and_data() -> anyhow::Result<()> {
+        let root = tempfile::tempdir()?;
+        let etc = root.path().join("etc");
+        for name in ["etc/manifests/pod.yaml", "elsewhere/own", "unrelated"] {
+            host_setup::files::write(&root.path().join(name), "", host_setup::files::PUBLIC)?;
+        }
+        for (link, target) in [("linked", "../elsewhere"), ("linked/back", "../etc"), ("up", ".."), ("proc", "/proc")] {
+            std::os::unix::fs::symlink(target, etc.join(link))?;
+        }
+        let found = BTreeSet::from_iter(files_below(&etc, &[])?);
+        assert_eq!(found, ["linked/own", "manifests/pod.yaml"].map(|name| etc.join(name)).into());
+        Ok(())
+    }
+}
