@@ -19,16 +19,12 @@ pub(crate) struct Algorithm {
     /// Plugin results that are reused for equivalent pods.
     cache: ResultCache,
     next_seed: u64,
-    records: Option<Records>,
+    pub records: Option<Records>,
 }
 
 impl Algorithm {
     pub fn new(seed: u64) -> Self {
         Self { cache: ResultCache::default(), next_seed: seed, records: None }
-    }
-
-    pub fn set_records(&mut self, records: Option<Records>) {
-        self.records = records;
     }
 
     /// The seed for the next cycle. It advances with every call of [`Algorithm::schedule`].

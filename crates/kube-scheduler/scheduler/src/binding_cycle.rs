@@ -1,13 +1,12 @@
 //! The binding cycle: runs `preBind`, `bind` and `postBind` for an assumed pod.
 //!
-//! These methods are apart from `writer` and `extender` because they call binders, which depend on those modules.
+//! These methods are not in `writer` because they call binders, which depend on that module.
 
 use std::time::Duration;
 
 use client::recorder::Type;
 
 use crate::core::Binding;
-use crate::extender::Extenders;
 use crate::report::Report;
 use crate::writer::{Bound, Writer};
 
@@ -32,7 +31,7 @@ impl Writer {
                 requests.await.map_err(|why| format!("running PreBind plugin {:?}: {why}", binder.name()))?;
             }
         }
-        if let Some(outcome) = self.extenders.bind(binding).await {
+        if let Some(outcome) = self.extenders.bind_pod(&binding.pod, &binding.node).await {
             return outcome.map(|()| Bound::Yes);
         }
         let first = binding.binders.bind.iter().find_map(|binder| Some((binder.name(), binder.bind(self, binding)?)));
@@ -88,12 +87,5 @@ impl Writer {
         }
         self.report(&Report::clearing_nomination(pod.clone(), "SchedulerError", error.to_owned())).await;
         Bound::No
-    }
-}
-
-impl Extenders {
-    /// Binds the pod through an extender. Returns `None` if no extender with a `bindVerb` is interested in it.
-    pub async fn bind(&self, binding: &Binding) -> Option<Result<(), String>> {
-        self.bind_pod(&binding.pod, &binding.node).await
     }
 }

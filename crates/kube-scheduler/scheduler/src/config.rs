@@ -277,7 +277,7 @@ fn profiles(
         ensure!(is_named, "profiles[{i}].schedulerName: Required value");
         let twice = profiles.iter().any(|p| p.scheduler_name == profile.scheduler_name);
         ensure!(!twice, "profiles[{i}].schedulerName: Duplicate value: {:?}", profile.scheduler_name);
-        let is_alike = profiles.iter().all(|p| p.queue_sort().name() == profile.queue_sort().name());
+        let is_alike = profiles.iter().all(|p| p.queue_sort().name == profile.queue_sort().name);
         ensure!(
             is_alike,
             "profiles[{i}].plugins.queueSort: Invalid value: queueSort must be the same for all profiles"
@@ -397,9 +397,9 @@ profiles:
         assert_eq!(config.leader_election.lease_duration, Duration::from_secs(60));
         let packing = &config.profiles[0];
         assert_eq!(packing.percentage_of_nodes_to_score, Some(50));
-        let scores: Vec<_> = packing.scores().map(|(p, w)| (p.name(), w)).collect();
+        let scores: Vec<_> = packing.scores().map(|(p, w)| (p.name, w)).collect();
         assert!(scores.contains(&("NodeResourcesFit", 10)) && !scores.iter().any(|(n, _)| *n == "ImageLocality"));
-        assert!(!packing.filters().any(|p| p.name() == "PodTopologySpread"));
+        assert!(!packing.filters().any(|p| p.name == "PodTopologySpread"));
     }
 
     fn check(text: &str, expected: &str) {

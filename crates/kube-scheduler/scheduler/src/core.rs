@@ -34,7 +34,7 @@ use crate::extender::ExtenderConfig;
 use crate::metrics::Metrics;
 use crate::pod_groups::Groups;
 use crate::profiles::Profiles;
-use crate::queue::{Backoff, Order, Place, Queue};
+use crate::queue::{Backoff, Order, Queue};
 use crate::records::Records;
 use crate::volumes::AssumedPvcs;
 use crate::waiting_pods::WaitingPods;
@@ -62,7 +62,7 @@ pub struct Core {
 impl Core {
     /// The first profile's `queueSort` plugin orders the queue. `seed` is the seed of the first scheduling cycle.
     pub fn new(profiles: Vec<Profile>, backoff: Backoff, seed: u64, metrics: Metrics) -> Self {
-        let order = profiles.first().map(|profile| Order(profile.queue_sort().clone()));
+        let order = profiles.first().map(|profile| Order(profile.queue_sort().plugin.clone()));
         let mut queue = Queue::new(backoff, order.unwrap_or_default());
         metrics.queue(&mut queue);
         let profiles = Profiles::new(profiles);
@@ -95,7 +95,7 @@ impl Core {
     /// Records the decisions about pods that have the recording annotation.
     #[must_use]
     pub fn with_records(mut self, records: Option<Records>) -> Self {
-        self.algorithm.set_records(records);
+        self.algorithm.records = records;
         self
     }
 
@@ -156,11 +156,6 @@ impl Core {
             *counts.entry((plugin, pod.scheduler_name.clone())).or_default() += 1;
         }
         counts
-    }
-
-    /// Returns the number of pods in one part of the scheduling queue.
-    pub fn waiting(&self, place: Place) -> usize {
-        self.queue.count(place)
     }
 }
 

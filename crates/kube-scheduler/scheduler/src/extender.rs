@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use nodes::{Choice, FilterRequest};
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ExtenderConfig {
     url_prefix: String,
@@ -70,25 +70,6 @@ struct ManagedResource {
     name: String,
     #[serde(default)]
     ignored_by_scheduler: bool,
-}
-
-impl Default for ExtenderConfig {
-    fn default() -> Self {
-        Self {
-            url_prefix: String::new(),
-            filter_verb: String::new(),
-            preempt_verb: String::new(),
-            prioritize_verb: String::new(),
-            weight: 0,
-            bind_verb: String::new(),
-            enable_https: false,
-            tls_config: None,
-            timeout: Duration::ZERO,
-            node_cache_capable: false,
-            managed_resources: Vec::new(),
-            ignorable: false,
-        }
-    }
 }
 
 /// Validates the extenders' configuration.
@@ -247,10 +228,7 @@ impl Extenders {
 
     /// Calls `filter` and then `prioritize` on every extender that is interested in the pod.
     pub async fn choose(&self, asked: &FilterRequest) -> Choice {
-        match self.weighed(asked).await {
-            Ok(choice) => choice,
-            Err(error) => Choice::Failed(format!("{error:#}")),
-        }
+        self.weighed(asked).await.unwrap_or_else(|error| Choice::Failed(format!("{error:#}")))
     }
 
     async fn weighed(&self, asked: &FilterRequest) -> anyhow::Result<Choice> {

@@ -1,24 +1,29 @@
-//! The informers, and the handlers that pass their events to [`Core`](crate::core::Core). Handlers only lock and apply;
+//! The informers, and the handlers that pass their events to [`Core`]. Handlers only lock and apply;
 //! they never wait.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::workloads::PodGroup;
 use client::{Change, Informer};
 use daemon::CancellationToken;
 use features::{Features, Gate};
-use k8s_openapi::api::storage::v1::CSINodeDriver;
+use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, ReplicationController};
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
+use k8s_openapi::api::storage::v1::{
+    CSIDriver, CSINode, CSINodeDriver, CSIStorageCapacity, StorageClass, VolumeAttachment,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use kube::runtime::watcher;
 use kube::{Api, Resource};
+use scheduling::key::Key;
 use scheduling::pod::Owner;
 use scheduling::storage::{Capacity, Storage};
 
-use crate::objects::{
-    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DeviceTaintRule, DisruptionBudget, Namespace, Node,
-    PersistentVolume, PersistentVolumeClaim, Pod, PodGroup, Reduced, ReplicaSet, ReplicationController, ResourceClaim,
-    ResourceSlice, Service, StatefulSet, StorageClass, VolumeAttachment, Watched, Workload,
-};
+use crate::core::Core;
+use crate::objects::{DisruptionBudget, Namespace, Node, Pod, Reduced, Service, Watched, Whole, Workload};
 use crate::scheduler::{Shared, now};
 
 /// The field selector that excludes finished pods, which use no resources.
@@ -40,6 +45,23 @@ impl Informers {
     }
 }
 
+/// An informer event. `old` is `None` for an addition, and `new` for a deletion.
+struct Update<'a, T> {
+    metadata: &'a ObjectMeta,
+    old: Option<&'a T>,
+    new: Option<&'a T>,
+}
+
+impl<T> Update<'_, T> {
+    fn name(&self) -> Box<str> {
+        self.metadata.name.as_deref().unwrap_or_default().into()
+    }
+
+    fn key(&self) -> Key {
+        (self.metadata.namespace.as_deref().unwrap_or_default().into(), self.name())
+    }
+}
+
 struct Starter<'a> {
     client: &'a kube::Client,
     shared: &'a Arc<Shared>,
@@ -50,20 +72,20 @@ impl Starter<'_> {
     fn start<T: Reduced>(
         &self,
         config: watcher::Config,
-        apply: impl Fn(&Shared, &Change<Watched<T>>) + Send + Sync + 'static,
+        apply: impl Fn(&mut Core, Update<'_, T>) + Send + Sync + 'static,
     ) -> CatchUp {
-        let api = Api::all_with(self.client.clone(), &());
+        let api = Api::<Watched<T>>::all_with(self.client.clone(), &());
         let shared = self.shared.clone();
         let [added, updated, deleted] = shared.core.lock().metrics.changes(&<Watched<T> as kube::Resource>::kind(&()));
         let builder = Informer::builder(api, config).on_change(move |change| {
             let begun = std::time::Instant::now();
-            apply(&shared, change);
-            let handling = match change {
-                Change::Added(_) => &added,
-                Change::Updated { .. } => &updated,
-                Change::Deleted(_) => &deleted,
+            let (old, new, duration) = match change {
+                Change::Added(new) => (None, Some(&new.object), &added),
+                Change::Updated { old, new } => (Some(&old.object), Some(&new.object), &updated),
+                Change::Deleted(old) => (Some(&old.object), None, &deleted),
             };
-            handling.observe(begun.elapsed().as_secs_f64());
+            apply(&mut shared.core.lock(), Update { metadata: change.object().meta(), old, new });
+            duration.observe(begun.elapsed().as_secs_f64());
             shared.wake.notify_one();
         });
         let informer = builder.start(self.token.clone());
@@ -75,8 +97,8 @@ impl Starter<'_> {
 
     /// Watches DeviceTaintRules. Scheduling does not wait for them while the API server's gate is off.
     fn taint_rules(&self) -> CatchUp {
-        let catch_up = self.start::<DeviceTaintRule>(watcher::Config::default(), taint_rule);
-        let api = Api::<Watched<DeviceTaintRule>>::all_with(self.client.clone(), &());
+        let catch_up = self.start(watcher::Config::default(), taint_rule_changed);
+        let api = Api::<Watched<Whole<DeviceTaintRule>>>::all_with(self.client.clone(), &());
         Box::new(move |revision| {
             let (caught_up, api) = (catch_up(revision), api.clone());
             Box::pin(async move {
@@ -84,24 +106,10 @@ impl Starter<'_> {
             })
         })
     }
-
-    fn workloads<T: Workload>(&self) -> CatchUp {
-        self.start::<T>(watcher::Config::default(), |shared, change| {
-            let (namespace, name) = key(change);
-            let id = (namespace, Owner { kind: T::KIND.into(), name });
-            let workloads = &mut shared.core.lock().snapshot.workloads;
-            match change {
-                Change::Deleted(_) => drop(workloads.remove(&id)),
-                Change::Added(new) | Change::Updated { new, .. } => {
-                    workloads.insert(id, new.object.selector().clone());
-                }
-            }
-        })
-    }
 }
 
 /// Returns once a list is refused. With its gate off, an API server neither serves the kind nor grants access to it.
-async fn not_served(api: &Api<Watched<DeviceTaintRule>>) {
+async fn not_served(api: &Api<Watched<Whole<DeviceTaintRule>>>) {
     const PERIOD: Duration = Duration::from_millis(500);
     loop {
         tokio::time::sleep(PERIOD).await;
@@ -123,27 +131,27 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, features: Features, to
     let starter = Starter { client, shared, token };
     let plain = watcher::Config::default;
     let mut all = vec![
-        starter.start::<DisruptionBudget>(plain(), budget),
-        starter.start::<CSINode>(plain(), move |shared, change| volume_limits(shared, change, requires_drivers)),
-        starter.start::<VolumeAttachment>(plain(), attachment),
-        starter.start::<Node>(plain(), node),
-        starter.start::<Pod>(plain().fields(UNFINISHED), pod),
-        starter.start::<Namespace>(plain(), namespace),
-        starter.start::<Service>(plain(), service),
-        starter.workloads::<ReplicationController>(),
-        starter.workloads::<ReplicaSet>(),
-        starter.workloads::<StatefulSet>(),
-        starter.start::<PersistentVolumeClaim>(plain(), claim),
-        starter.start::<PersistentVolume>(plain(), volume),
-        starter.start::<StorageClass>(plain(), class),
-        starter.start::<CSIDriver>(plain(), move |shared, change| driver(shared, change, requires_drivers)),
-        starter.start::<CSIStorageCapacity>(plain(), capacity),
-        starter.start::<ResourceClaim>(plain(), device_claim),
-        starter.start::<ResourceSlice>(plain(), slice),
-        starter.start::<DeviceClass>(plain(), device_class),
+        starter.start(plain(), pdb_changed),
+        starter.start(plain(), move |core, update| csi_node_changed(core, update, requires_drivers)),
+        starter.start(plain(), attachment_changed),
+        starter.start(plain(), node_changed),
+        starter.start(plain().fields(UNFINISHED), pod_changed),
+        starter.start(plain(), namespace_changed),
+        starter.start(plain(), service_changed),
+        starter.start(plain(), workload_changed::<ReplicationController>),
+        starter.start(plain(), workload_changed::<ReplicaSet>),
+        starter.start(plain(), workload_changed::<StatefulSet>),
+        starter.start(plain(), pvc_changed),
+        starter.start(plain(), pv_changed),
+        starter.start(plain(), storage_class_changed),
+        starter.start(plain(), move |core, update| csi_driver_changed(core, update, requires_drivers)),
+        starter.start(plain(), capacity_changed),
+        starter.start(plain(), resource_claim_changed),
+        starter.start(plain(), resource_slice_changed),
+        starter.start(plain(), device_class_changed),
     ];
     if shared.core.lock().has_pod_groups() {
-        all.push(starter.start::<PodGroup>(plain(), group));
+        all.push(starter.start(plain(), pod_group_changed));
     }
     if features.is_on(Gate::DRADeviceTaintRules) {
         all.push(starter.taint_rules());
@@ -151,120 +159,99 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, features: Features, to
     Informers(all)
 }
 
-fn key<T: Reduced>(change: &Change<Watched<T>>) -> (Box<str>, Box<str>) {
-    let meta = change.object().meta();
-    let text = |field: &Option<String>| field.as_deref().unwrap_or_default().into();
-    (text(&meta.namespace), text(&meta.name))
-}
-
-fn node(shared: &Shared, change: &Change<Watched<Node>>) {
-    let mut core = shared.core.lock();
-    let (old, new) = states(change);
-    let room = new.and_then(|node| node.1.as_ref());
-    if old.and_then(|node| node.1.as_ref()) != room {
-        let (reports, name) = (&mut core.snapshot.csi.local_room, key(change).1);
+fn node_changed(core: &mut Core, update: Update<'_, Node>) {
+    let report = update.new.and_then(|node| node.1.as_ref());
+    if update.old.and_then(|node| node.1.as_ref()) != report {
+        let (reports, name) = (&mut core.snapshot.csi.local_room, update.name());
         reports.remove(&name);
-        reports.extend(room.map(|room| (name, room.clone())));
+        reports.extend(report.map(|report| (name, report.clone())));
         core.volumes_changed(|_| (), now());
     }
-    match change {
-        Change::Deleted(old) => core.node_deleted(&old.object.0.name, now()),
-        Change::Added(new) | Change::Updated { new, .. } => core.node_changed(&new.object.0, now()),
+    match update.new {
+        Some(Node(node, _)) => core.node_changed(node, now()),
+        None => core.node_deleted(&update.name(), now()),
     }
 }
 
-fn pod(shared: &Shared, change: &Change<Watched<Pod>>) {
+fn pod_changed(core: &mut Core, Update { old, new, .. }: Update<'_, Pod>) {
     let now = now();
-    let mut core = shared.core.lock();
-    match change {
-        Change::Added(new) => core.pod_changed(new.object.0.clone(), now),
-        Change::Deleted(old) => core.pod_deleted(&old.object.0, now),
-        Change::Updated { old, new } => {
-            // The pod was deleted and recreated with the same name while the watch was down.
-            if old.object.0.uid != new.object.0.uid {
-                core.pod_deleted(&old.object.0, now);
-            }
-            core.pod_changed(new.object.0.clone(), now);
-        }
+    // With another UID, the pod was deleted and recreated with the same name while the watch was down.
+    if let Some(Pod(old)) = old.filter(|old| new.is_none_or(|new| new.0.uid != old.0.uid)) {
+        core.pod_deleted(old, now);
+    }
+    if let Some(Pod(new)) = new {
+        core.pod_changed(new.clone(), now);
     }
 }
 
-fn namespace(shared: &Shared, change: &Change<Watched<Namespace>>) {
-    let (_, name) = key(change);
-    let mut core = shared.core.lock();
-    match change {
-        Change::Deleted(_) => drop(core.snapshot.namespaces_mut().remove(&name)),
-        Change::Added(new) | Change::Updated { new, .. } => {
-            core.namespace_changed(&name, &new.object.0, now());
-        }
+fn namespace_changed(core: &mut Core, update: Update<'_, Namespace>) {
+    match update.new {
+        Some(Namespace(labels)) => core.namespace_changed(&update.name(), labels, now()),
+        None => drop(core.snapshot.namespaces_mut().remove(&update.name())),
     }
 }
 
-fn service(shared: &Shared, change: &Change<Watched<Service>>) {
-    let services = &mut shared.core.lock().snapshot.services;
-    match change {
-        Change::Deleted(_) => drop(services.remove(&key(change))),
-        Change::Added(new) | Change::Updated { new, .. } => drop(services.insert(key(change), new.object.0.clone())),
-    }
-}
-
-fn budget(shared: &Shared, change: &Change<Watched<DisruptionBudget>>) {
-    let mut core = shared.core.lock();
-    let budgets = core.snapshot.budgets_mut();
-    match change {
-        Change::Deleted(_) => drop(budgets.remove(&key(change))),
-        Change::Added(new) | Change::Updated { new, .. } => drop(budgets.insert(key(change), new.object.0.clone())),
-    }
-}
-
-fn claim(shared: &Shared, change: &Change<Watched<PersistentVolumeClaim>>) {
-    let claim = match change {
-        Change::Deleted(_) => None,
-        Change::Added(new) | Change::Updated { new, .. } => Some(new.object.0.clone()),
+fn service_changed(core: &mut Core, update: Update<'_, Service>) {
+    match update.new {
+        Some(Service(selector)) => core.snapshot.services.insert(update.key(), selector.clone()),
+        None => core.snapshot.services.remove(&update.key()),
     };
-    shared.core.lock().claim_changed(key(change), claim, now());
 }
 
-fn volume(shared: &Shared, change: &Change<Watched<PersistentVolume>>) {
-    let (_, name) = key(change);
-    let apply = |storage: &mut Storage| match change {
-        Change::Deleted(_) => drop(storage.volumes.remove(&name)),
-        Change::Added(new) | Change::Updated { new, .. } => drop(storage.volumes.insert(name, new.object.0.clone())),
+fn workload_changed<K: k8s_openapi::Resource>(core: &mut Core, update: Update<'_, Workload<K>>) {
+    let (namespace, name) = update.key();
+    let id = (namespace, Owner { kind: K::KIND.into(), name });
+    match update.new {
+        Some(workload) => core.snapshot.workloads.insert(id, workload.0.clone()),
+        None => core.snapshot.workloads.remove(&id),
     };
-    shared.core.lock().volumes_changed(apply, now());
 }
 
-fn volume_limits(shared: &Shared, change: &Change<Watched<CSINode>>, requires_drivers: bool) {
-    let (_, node) = key(change);
+fn pdb_changed(core: &mut Core, update: Update<'_, DisruptionBudget>) {
+    match update.new {
+        Some(DisruptionBudget(budget)) => core.snapshot.budgets_mut().insert(update.key(), budget.clone()),
+        None => core.snapshot.budgets_mut().remove(&update.key()),
+    };
+}
+
+fn pvc_changed(core: &mut Core, update: Update<'_, Whole<PersistentVolumeClaim>>) {
+    core.claim_changed(update.key(), update.new.map(|new| new.0.clone()), now());
+}
+
+fn pv_changed(core: &mut Core, update: Update<'_, Whole<PersistentVolume>>) {
+    let apply = |storage: &mut Storage| match update.new {
+        Some(Whole(pv)) => drop(storage.volumes.insert(update.name(), pv.clone())),
+        None => drop(storage.volumes.remove(&update.name())),
+    };
+    core.volumes_changed(apply, now());
+}
+
+fn csi_node_changed(core: &mut Core, update: Update<'_, Whole<CSINode>>, requires_drivers: bool) {
+    let (node, drivers) = (update.name(), update.new.map(|new| &new.0.spec.drivers));
     if requires_drivers {
-        let installed = &mut shared.core.lock().snapshot.csi.installed;
-        let names = |new: &CSINode| new.0.spec.drivers.iter().map(|driver| driver.name.as_str().into()).collect();
-        installed.remove(&node);
-        installed.extend(states(change).1.map(|new| (node.clone(), names(new))));
+        let names = drivers.map(|all| all.iter().map(|driver| driver.name.as_str().into()).collect());
+        core.snapshot.csi.installed.remove(&node);
+        core.snapshot.csi.installed.extend(names.map(|names| (node.clone(), names)));
     }
-    let apply = |storage: &mut Storage| match change {
-        Change::Deleted(_) => drop(storage.limits.remove(&node)),
-        Change::Added(new) | Change::Updated { new, .. } => {
-            let limit = |driver: &CSINodeDriver| {
-                let count = driver.allocatable.as_ref()?.count?;
-                Some((driver.name.as_str().into(), usize::try_from(count).ok()?))
-            };
-            storage.limits.insert(node, new.object.0.spec.drivers.iter().filter_map(limit).collect());
-        }
+    let limit = |driver: &CSINodeDriver| {
+        let count = driver.allocatable.as_ref()?.count?;
+        Some((driver.name.as_str().into(), usize::try_from(count).ok()?))
     };
-    shared.core.lock().volumes_changed(apply, now());
+    let apply = |storage: &mut Storage| match drivers {
+        Some(drivers) => drop(storage.limits.insert(node, drivers.iter().filter_map(limit).collect())),
+        None => drop(storage.limits.remove(&node)),
+    };
+    core.volumes_changed(apply, now());
 }
 
-fn attachment(shared: &Shared, change: &Change<Watched<VolumeAttachment>>) {
-    let ((_, name), (old, new)) = (key(change), states(change));
-    let mut core = shared.core.lock();
-    if let Some(spec) = new.map(|new| &new.0.spec) {
+fn attachment_changed(core: &mut Core, update: Update<'_, Whole<VolumeAttachment>>) {
+    if let Some(spec) = update.new.map(|new| &new.0.spec) {
         let of_node = core.snapshot.storage.attachments.entry(spec.node_name.as_str().into()).or_default();
-        of_node.insert(name, spec.source.persistent_volume_name.as_deref().unwrap_or_default().into());
-    } else if let Some(node) = old.map(|old| old.0.spec.node_name.as_str()) {
+        of_node.insert(update.name(), spec.source.persistent_volume_name.as_deref().unwrap_or_default().into());
+    } else if let Some(node) = update.old.map(|old| old.0.spec.node_name.as_str()) {
         let detach = |storage: &mut Storage| {
             let of_node = storage.attachments.entry(node.into()).or_default();
-            of_node.remove(&name);
+            of_node.remove(&update.name());
             if of_node.is_empty() {
                 storage.attachments.remove(node);
             }
@@ -273,75 +260,59 @@ fn attachment(shared: &Shared, change: &Change<Watched<VolumeAttachment>>) {
     }
 }
 
-fn class(shared: &Shared, change: &Change<Watched<StorageClass>>) {
-    let (_, name) = key(change);
-    let apply = |storage: &mut Storage| match change {
-        Change::Deleted(_) => drop(storage.classes.remove(&name)),
-        Change::Added(new) | Change::Updated { new, .. } => drop(storage.classes.insert(name, new.object.0.clone())),
+fn storage_class_changed(core: &mut Core, update: Update<'_, Whole<StorageClass>>) {
+    let apply = |storage: &mut Storage| match update.new {
+        Some(Whole(class)) => drop(storage.classes.insert(update.name(), class.clone())),
+        None => drop(storage.classes.remove(&update.name())),
     };
-    shared.core.lock().volumes_changed(apply, now());
-}
-
-/// Returns the reduced object before and after a change.
-fn states<T>(change: &Change<Watched<T>>) -> (Option<&T>, Option<&T>) {
-    match change {
-        Change::Added(new) => (None, Some(&new.object)),
-        Change::Updated { old, new } => (Some(&old.object), Some(&new.object)),
-        Change::Deleted(old) => (Some(&old.object), None),
-    }
-}
-
-fn device_claim(shared: &Shared, change: &Change<Watched<ResourceClaim>>) {
-    shared.core.lock().device_claim_changed(&key(change), states(change).1.map(|new| new.0.clone()), now());
-}
-
-fn slice(shared: &Shared, change: &Change<Watched<ResourceSlice>>) {
-    let (old, new) = states(change);
-    let (old, new) = (old.map(|old| &*old.0), new.map(|new| &new.0));
-    shared.core.lock().devices_changed(|devices| devices.set_slice(old, new), now());
-}
-
-fn taint_rule(shared: &Shared, change: &Change<Watched<DeviceTaintRule>>) {
-    let (old, new) = states(change);
-    if old.map(|old| &old.0.spec) != new.map(|new| &new.0.spec) {
-        let rule = new.map(|new| &*new.0);
-        shared.core.lock().devices_changed(|devices| devices.set_taint_rule(&key(change).1, rule), now());
-    }
-}
-
-fn device_class(shared: &Shared, change: &Change<Watched<DeviceClass>>) {
-    let class = states(change).1.map(|new| &*new.0);
-    shared.core.lock().device_class_changed(&key(change).1, class, now());
-}
-
-fn driver(shared: &Shared, change: &Change<Watched<CSIDriver>>, requires_drivers: bool) {
-    let (_, name) = key(change);
-    if requires_drivers {
-        let required = &mut shared.core.lock().snapshot.csi.required;
-        let prevents = states(change).1.is_some_and(|new| new.0.spec.prevent_pod_scheduling_if_missing == Some(true));
-        required.remove(&name);
-        required.extend(prevents.then(|| name.clone()));
-    }
-    let measures = states(change).1.is_some_and(|new| new.0.spec.storage_capacity == Some(true));
-    let apply = |storage: &mut Storage| {
-        storage.measured.remove(&name);
-        storage.measured.extend(measures.then_some(name));
-    };
-    shared.core.lock().volumes_changed(apply, now());
-}
-
-fn capacity(shared: &Shared, change: &Change<Watched<CSIStorageCapacity>>) {
-    let apply = |storage: &mut Storage| match states(change).1 {
-        Some(new) => drop(storage.capacities.insert(key(change), Capacity::new(&new.0))),
-        None => drop(storage.capacities.remove(&key(change))),
-    };
-    let mut core = shared.core.lock();
-    if core.snapshot.csi.scores_capacity {
-        core.snapshot.csi.set_capacity(key(change), states(change).1.map(|new| &*new.0));
-    }
     core.volumes_changed(apply, now());
 }
 
-fn group(shared: &Shared, change: &Change<Watched<PodGroup>>) {
-    shared.core.lock().group_changed(key(change), states(change).1.map(|new| new.0.clone()), now());
+fn resource_claim_changed(core: &mut Core, update: Update<'_, Whole<ResourceClaim>>) {
+    core.device_claim_changed(&update.key(), update.new.map(|new| new.0.clone()), now());
+}
+
+fn resource_slice_changed(core: &mut Core, Update { old, new, .. }: Update<'_, Whole<ResourceSlice>>) {
+    core.devices_changed(|devices| devices.set_slice(old.map(|old| &*old.0), new.map(|new| &new.0)), now());
+}
+
+fn taint_rule_changed(core: &mut Core, update: Update<'_, Whole<DeviceTaintRule>>) {
+    if update.old.map(|old| &old.0.spec) != update.new.map(|new| &new.0.spec) {
+        let rule = update.new.map(|new| &*new.0);
+        core.devices_changed(|devices| devices.set_taint_rule(&update.name(), rule), now());
+    }
+}
+
+fn device_class_changed(core: &mut Core, update: Update<'_, Whole<DeviceClass>>) {
+    core.device_class_changed(&update.name(), update.new.map(|new| &*new.0), now());
+}
+
+fn csi_driver_changed(core: &mut Core, update: Update<'_, Whole<CSIDriver>>, requires_drivers: bool) {
+    let (name, spec) = (update.name(), update.new.map(|new| &new.0.spec));
+    if requires_drivers {
+        let is_required = spec.is_some_and(|spec| spec.prevent_pod_scheduling_if_missing == Some(true));
+        core.snapshot.csi.required.remove(&name);
+        core.snapshot.csi.required.extend(is_required.then(|| name.clone()));
+    }
+    let reports_capacity = spec.is_some_and(|spec| spec.storage_capacity == Some(true));
+    let apply = |storage: &mut Storage| {
+        storage.measured.remove(&name);
+        storage.measured.extend(reports_capacity.then_some(name));
+    };
+    core.volumes_changed(apply, now());
+}
+
+fn capacity_changed(core: &mut Core, update: Update<'_, Whole<CSIStorageCapacity>>) {
+    if core.snapshot.csi.scores_capacity {
+        core.snapshot.csi.set_capacity(update.key(), update.new.map(|new| &*new.0));
+    }
+    let apply = |storage: &mut Storage| match update.new {
+        Some(Whole(capacity)) => drop(storage.capacities.insert(update.key(), Capacity::new(capacity))),
+        None => drop(storage.capacities.remove(&update.key())),
+    };
+    core.volumes_changed(apply, now());
+}
+
+fn pod_group_changed(core: &mut Core, update: Update<'_, Whole<PodGroup>>) {
+    core.group_changed(update.key(), update.new.map(|new| new.0.clone()), now());
 }

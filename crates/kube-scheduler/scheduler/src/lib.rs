@@ -77,11 +77,11 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
     let extenders =
         Extenders::connect(&config.extenders, client.clone()).context("failed to set up scheduler extenders")?;
     let metrics = Metrics::new(health.metrics());
-    let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
+    let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics);
     core.queue.flush_after(flags.pod_max_in_unschedulable_pods_duration);
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
-    metrics.collect_from(health.metrics(), &shared);
+    metrics_collector::register(health.metrics(), &shared);
     pod_resources::serve(&health, kube::Api::all(client.clone()));
     let elect = config.leader_election.leader_elect;
     let watches_at_once = !elect || !config.delay_cache_until_active;
@@ -127,7 +127,8 @@ fn writers(
         // Events report what has already happened, so they are still written after the term.
         let mut writer = Writer::new(client.clone(), names.iter().map(String::as_str), rate());
         writer.client = fence(client.clone());
-        writer.with_extenders(extenders.behind(fence))
+        writer.extenders = extenders.behind(fence);
+        writer
     })
 }
 

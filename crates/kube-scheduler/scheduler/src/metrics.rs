@@ -1,14 +1,14 @@
 //! The scheduler's metrics, under upstream's names.
 
-use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use daemon::metrics::Metrics as Registry;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Metric;
 use scheduling::schedule::Stage;
 
 use crate::queue::{Place, Queue, Taken};
@@ -49,12 +49,10 @@ pub struct Metrics {
     preparations: Family<Labels<3>, Counter>,
     preparation_duration: Family<Labels<3>, Histogram>,
     tasks: Family<Labels<1>, Gauge>,
-    pending: Family<Labels<1>, Gauge>,
-    /// The series of `pending`, kept here because they are set in every cycle.
+
+    /// The series of `scheduler_pending_pods`, kept here because they are set in every cycle.
     places: [(Place, Gauge); 4],
     incoming: Family<Labels<2>, Counter>,
-    cache_size: Family<Labels<1>, Gauge>,
-    unschedulable: Family<Labels<2>, Gauge>,
 }
 
 fn attempt_buckets() -> Histogram {
@@ -73,103 +71,73 @@ fn sli_buckets() -> Histogram {
     Histogram::new(exponential_buckets(0.01, 2.0, 20))
 }
 
+/// Registers a metric with the prefix `scheduler_`. Counter names omit `_total`, which the encoder adds.
+fn register<M: Metric + Clone>(registry: &Registry, name: &str, metric: M, help: &str) -> M {
+    registry.register(|r| r.register(format!("scheduler_{name}"), help, metric.clone()));
+    metric
+}
+
 impl Metrics {
-    /// Registers the metrics. Counter names omit `_total`, which the encoder adds.
+    #[rustfmt::skip]
     pub fn new(registry: &Registry) -> Self {
-        let pending = Family::<Labels<1>, Gauge>::default();
+        let pending: Family<Labels<1>, Gauge> =
+            register(registry, "pending_pods", Family::default(), "Number of pending pods, by the queue type");
         let places = [Place::Active, Place::Backoff, Place::Unschedulable, Place::Gated]
             .map(|place| (place, pending.get_or_create_owned(&[("queue", queue_name(place).to_owned())])));
-        let metrics = Metrics {
-            attempts: Family::default(),
-            group_attempts: Family::default(),
-            attempt_duration: Family::new_with_constructor(attempt_buckets),
-            algorithm_duration: attempt_buckets(),
-            point_duration: Family::new_with_constructor(point_buckets),
-            sli_duration: Family::new_with_constructor(sli_buckets),
-            attempts_per_pod: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
-            preemption_attempts: Counter::default(),
-            preemption_victims: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
-            plugin_runs: Family::default(),
-            plugin_duration: Family::new_with_constructor(plugin_buckets),
-            event_duration: Family::new_with_constructor(point_buckets),
-            evictions: Family::default(),
-            eviction_duration: Family::new_with_constructor(sli_buckets),
-            volume_errors: Family::default(),
-            group_duration: Family::new_with_constructor(attempt_buckets),
-            group_algorithm: attempt_buckets(),
-            permit_wait: Family::new_with_constructor(attempt_buckets),
-            hint_duration: Family::new_with_constructor(plugin_buckets),
-            after_flush: Counter::default(),
-            claims_made: Family::default(),
-            preparations: Family::default(),
-            preparation_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.1, 2.0, 14))),
-            tasks: Family::default(),
-            pending,
+        Metrics {
+            attempts: register(registry, "schedule_attempts", Family::default(),
+                "Number of attempts to schedule pods, by the result. 'unschedulable' means a pod could not be \
+                 scheduled, while 'error' means an internal scheduler problem"),
+            group_attempts: register(registry, "podgroup_schedule_attempts", Family::default(),
+                "Number of attempts to schedule pod groups, by the result"),
+            attempt_duration: register(registry, "scheduling_attempt_duration_seconds", Family::new_with_constructor(attempt_buckets),
+                "Scheduling attempt latency in seconds (scheduling algorithm + binding)"),
+            algorithm_duration: register(registry, "scheduling_algorithm_duration_seconds", attempt_buckets(),
+                "Scheduling algorithm latency in seconds"),
+            point_duration: register(registry, "framework_extension_point_duration_seconds", Family::new_with_constructor(point_buckets),
+                "Latency in seconds of running all plugins of an extension point"),
+            sli_duration: register(registry, "pod_scheduling_sli_duration_seconds", Family::new_with_constructor(sli_buckets),
+                "E2e latency for a pod being scheduled, from the time the pod enters the scheduling queue"),
+            attempts_per_pod: register(registry, "pod_scheduling_attempts", Histogram::new(exponential_buckets(1.0, 2.0, 5)),
+                "Number of attempts to successfully schedule a pod"),
+            preemption_attempts: register(registry, "preemption_attempts", Counter::default(),
+                "Total preemption attempts in the cluster till now"),
+            preemption_victims: register(registry, "preemption_victims", Histogram::new(exponential_buckets(1.0, 2.0, 7)),
+                "Number of selected preemption victims"),
+            plugin_runs: register(registry, "plugin_evaluation", Family::default(),
+                "Number of times a plugin was evaluated for a pod"),
+            plugin_duration: register(registry, "plugin_execution_duration_seconds", Family::new_with_constructor(plugin_buckets),
+                "Seconds a plugin took across all nodes, sampled every tenth scheduling cycle"),
+            event_duration: register(registry, "event_handling_duration_seconds", Family::new_with_constructor(point_buckets),
+                "Informer event handling latency in seconds"),
+            evictions: register(registry, "preemption_goroutines_execution", Family::default(),
+                "Number of preemption tasks run to evict victims"),
+            eviction_duration: register(registry, "preemption_goroutines_duration_seconds", Family::new_with_constructor(sli_buckets),
+                "Seconds taken to evict preemption victims"),
+            volume_errors: register(registry, "volume_scheduling_stage_error", Family::default(),
+                "Number of volume scheduling errors"),
+            group_duration: register(registry, "podgroup_scheduling_attempt_duration_seconds", Family::new_with_constructor(attempt_buckets),
+                "Pod group scheduling attempt latency in seconds"),
+            group_algorithm: register(registry, "podgroup_scheduling_algorithm_duration_seconds", attempt_buckets(),
+                "Pod group scheduling algorithm latency in seconds"),
+            permit_wait: register(registry, "permit_wait_duration_seconds", Family::new_with_constructor(attempt_buckets),
+                "Seconds a pod waited at the Permit extension point"),
+            hint_duration: register(registry, "queueing_hint_execution_duration_seconds", Family::new_with_constructor(plugin_buckets),
+                "Queueing hint duration in seconds, sampled for the first waiting pod per event"),
+            after_flush: register(registry, "pod_scheduled_after_flush", Counter::default(),
+                "Number of pods scheduled after a periodic queue flush rather than a queueing hint"),
+            claims_made: register(registry, "resourceclaim_creates", Family::default(),
+                "Number of ResourceClaim creations for extended resources"),
+            preparations: register(registry, "dra_bindingconditions_allocations", Family::default(),
+                "Number of device allocations that waited for binding conditions"),
+            preparation_duration: register(registry, "dra_bindingconditions_wait_duration_seconds", Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.1, 2.0, 14))),
+                "Seconds spent waiting for device binding conditions"),
+            tasks: register(registry, "goroutines", Family::default(),
+                "Number of running tasks that write scheduling results, such as bindings"),
+            incoming: register(registry, "queue_incoming_pods", Family::default(),
+                "Number of pods added to scheduling queues by event and queue type"),
             places,
-            incoming: Family::default(),
-            cache_size: Family::default(),
-            unschedulable: Family::default(),
-        };
-        metrics.register(registry);
-        metrics
-    }
-
-    #[rustfmt::skip]
-    fn register(&self, registry: &Registry) {
-        registry.register(|r| {
-            let r = r.sub_registry_with_prefix("scheduler");
-            let help = "Number of attempts to schedule pods, by the result. 'unschedulable' means a pod could not be \
-                 scheduled, while 'error' means an internal scheduler problem";
-            r.register("schedule_attempts", help, self.attempts.clone());
-            let help = "Number of attempts to schedule pod groups, by the result";
-            r.register("podgroup_schedule_attempts", help, self.group_attempts.clone());
-            let help = "Scheduling attempt latency in seconds (scheduling algorithm + binding)";
-            r.register("scheduling_attempt_duration_seconds", help, self.attempt_duration.clone());
-            let help = "Scheduling algorithm latency in seconds";
-            r.register("scheduling_algorithm_duration_seconds", help, self.algorithm_duration.clone());
-            let help = "Latency in seconds of running all plugins of an extension point";
-            r.register("framework_extension_point_duration_seconds", help, self.point_duration.clone());
-            let help = "E2e latency for a pod being scheduled, from the time the pod enters the scheduling queue";
-            r.register("pod_scheduling_sli_duration_seconds", help, self.sli_duration.clone());
-            let help = "Number of attempts to successfully schedule a pod";
-            r.register("pod_scheduling_attempts", help, self.attempts_per_pod.clone());
-            let help = "Total preemption attempts in the cluster till now";
-            r.register("preemption_attempts", help, self.preemption_attempts.clone());
-            r.register("preemption_victims", "Number of selected preemption victims", self.preemption_victims.clone());
-            let help = "Number of times a plugin was evaluated for a pod";
-            r.register("plugin_evaluation", help, self.plugin_runs.clone());
-            let help = "Seconds a plugin took across all nodes, sampled every tenth scheduling cycle";
-            r.register("plugin_execution_duration_seconds", help, self.plugin_duration.clone());
-            let help = "Informer event handling latency in seconds";
-            r.register("event_handling_duration_seconds", help, self.event_duration.clone());
-            let help = "Number of preemption tasks run to evict victims";
-            r.register("preemption_goroutines_execution", help, self.evictions.clone());
-            let help = "Seconds taken to evict preemption victims";
-            r.register("preemption_goroutines_duration_seconds", help, self.eviction_duration.clone());
-            let help = "Number of volume scheduling errors";
-            r.register("volume_scheduling_stage_error", help, self.volume_errors.clone());
-            let help = "Pod group scheduling attempt latency in seconds";
-            r.register("podgroup_scheduling_attempt_duration_seconds", help, self.group_duration.clone());
-            let help = "Pod group scheduling algorithm latency in seconds";
-            r.register("podgroup_scheduling_algorithm_duration_seconds", help, self.group_algorithm.clone());
-            let help = "Seconds a pod waited at the Permit extension point";
-            r.register("permit_wait_duration_seconds", help, self.permit_wait.clone());
-            let help = "Queueing hint duration in seconds, sampled for the first waiting pod per event";
-            r.register("queueing_hint_execution_duration_seconds", help, self.hint_duration.clone());
-            let help = "Number of pods scheduled after a periodic queue flush rather than a queueing hint";
-            r.register("pod_scheduled_after_flush", help, self.after_flush.clone());
-            let help = "Number of ResourceClaim creations for extended resources";
-            r.register("resourceclaim_creates", help, self.claims_made.clone());
-            let help = "Number of device allocations that waited for binding conditions";
-            r.register("dra_bindingconditions_allocations", help, self.preparations.clone());
-            let help = "Seconds spent waiting for device binding conditions";
-            r.register("dra_bindingconditions_wait_duration_seconds", help, self.preparation_duration.clone());
-            let help = "Number of running tasks that write scheduling results, such as bindings";
-            r.register("goroutines", help, self.tasks.clone());
-            r.register("pending_pods", "Number of pending pods, by the queue type", self.pending.clone());
-            let help = "Number of pods added to scheduling queues by event and queue type";
-            r.register("queue_incoming_pods", help, self.incoming.clone());
-        });
+        }
     }
 
     pub fn attempt(&self, result: &str, profile: &str, elapsed: Duration) {
@@ -295,32 +263,6 @@ impl Metrics {
         for (place, gauge) in &self.places {
             gauge.set(queue.count(*place) as i64);
         }
-    }
-
-    /// Sets the gauges that are computed at scrape time.
-    pub(crate) fn set_counts(
-        &self,
-        (nodes, pods, assumed): (usize, usize, usize),
-        unschedulable: HashMap<(&'static str, Box<str>), i64>,
-    ) {
-        for (kind, count) in [("nodes", nodes), ("pods", pods), ("assumed_pods", assumed)] {
-            self.cache_size.get_or_create(&[("type", kind.to_owned())]).set(count as i64);
-        }
-        self.unschedulable.clear();
-        for ((plugin, profile), count) in unschedulable {
-            let labels = [("plugin", plugin.to_owned()), ("profile", profile.to_string())];
-            self.unschedulable.get_or_create(&labels).set(count);
-        }
-    }
-
-    /// Encodes the gauges of [`Metrics::set_counts`].
-    pub(crate) fn encode_counts(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let help = "Number of nodes, pods, and assumed (bound) pods in the scheduler cache.";
-        let family = &self.cache_size;
-        family.encode(encoder.encode_descriptor("scheduler_cache_size", help, None, family.metric_type())?)?;
-        let help = "The number of unschedulable pods broken down by plugin name.";
-        let family = &self.unschedulable;
-        family.encode(encoder.encode_descriptor("scheduler_unschedulable_pods", help, None, family.metric_type())?)
     }
 }
 

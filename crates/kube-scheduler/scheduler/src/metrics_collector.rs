@@ -5,36 +5,36 @@ use std::sync::{Arc, Weak};
 
 use daemon::metrics::Metrics as Registry;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::metrics::Metrics;
 use crate::scheduler::Shared;
 
-impl Metrics {
-    /// Registers `scheduler_cache_size` and `scheduler_unschedulable_pods`, which each scrape reads from `shared`.
-    pub fn collect_from(&self, registry: &Registry, shared: &Arc<Shared>) {
-        let collector = Box::new(StateCollector { metrics: self.clone(), shared: Arc::downgrade(shared) });
-        registry.register(|r| r.register_collector(collector));
-    }
+/// Registers `scheduler_cache_size` and `scheduler_unschedulable_pods`, which each scrape reads from `shared`.
+pub fn register(registry: &Registry, shared: &Arc<Shared>) {
+    registry.register(|r| r.register_collector(Box::new(StateCollector(Arc::downgrade(shared)))));
 }
 
-struct StateCollector {
-    metrics: Metrics,
-    shared: Weak<Shared>,
-}
-
-impl fmt::Debug for StateCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("StateCollector")
-    }
-}
+#[derive(Debug)]
+struct StateCollector(Weak<Shared>);
 
 impl Collector for StateCollector {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Some(shared) = self.shared.upgrade() else { return Ok(()) };
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Some(shared) = self.0.upgrade() else { return Ok(()) };
         let core = shared.core.lock();
-        self.metrics.set_counts(core.cache_sizes(), core.unschedulable());
+        let ((nodes, pods, assumed), unschedulable) = (core.cache_sizes(), core.unschedulable());
         drop(core);
-        self.metrics.encode_counts(encoder)
+        let help = "Number of nodes, pods, and assumed (bound) pods in the scheduler cache.";
+        let mut family = encoder.encode_descriptor("scheduler_cache_size", help, None, MetricType::Gauge)?;
+        for (kind, count) in [("nodes", nodes), ("pods", pods), ("assumed_pods", assumed)] {
+            ConstGauge::new(count as i64).encode(family.encode_family(&[("type", kind)])?)?;
+        }
+        let help = "The number of unschedulable pods broken down by plugin name.";
+        let mut family = encoder.encode_descriptor("scheduler_unschedulable_pods", help, None, MetricType::Gauge)?;
+        for ((plugin, profile), count) in &unschedulable {
+            ConstGauge::new(*count).encode(family.encode_family(&[("plugin", *plugin), ("profile", &**profile)])?)?;
+        }
+        Ok(())
     }
 }

@@ -4,15 +4,15 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::marker::PhantomData;
 use std::sync::Arc;
 
-use api::workloads;
+use k8s_openapi::Metadata;
+use k8s_openapi::Resource as _;
+use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::resource::v1 as resource;
-use k8s_openapi::api::storage::v1 as storage;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
-use kube::core::{ClusterResourceScope, NamespaceResourceScope};
 use local_volumes::limited::Report;
 use parking_lot::Mutex;
 use scheduling::labels::Labels;
@@ -22,14 +22,12 @@ use scheduling::{NodeInfo, PodInfo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-/// A kind's API resource, and its reduction to the data that is kept.
+/// The part of an API object that the scheduler keeps.
 pub trait Reduced: Clone + Debug + Send + Sync + 'static {
-    type Scope;
+    /// The API type, which names the resource to watch.
+    type Kind: k8s_openapi::Resource;
+    /// The type that the response is decoded into.
     type Source: DeserializeOwned;
-    const GROUP: &'static str;
-    const VERSION: &'static str = "v1";
-    const KIND: &'static str;
-    const PLURAL: &'static str;
 
     fn reduce(source: Self::Source) -> (ObjectMeta, Self);
 }
@@ -56,22 +54,22 @@ impl<'de, T: Reduced> Deserialize<'de> for Watched<T> {
 
 impl<T: Reduced> kube::Resource for Watched<T> {
     type DynamicType = ();
-    type Scope = T::Scope;
+    type Scope = <T::Kind as k8s_openapi::Resource>::Scope;
 
     fn kind(_: &()) -> Cow<'_, str> {
-        T::KIND.into()
+        T::Kind::KIND.into()
     }
 
     fn group(_: &()) -> Cow<'_, str> {
-        T::GROUP.into()
+        T::Kind::GROUP.into()
     }
 
     fn version(_: &()) -> Cow<'_, str> {
-        T::VERSION.into()
+        T::Kind::VERSION.into()
     }
 
     fn plural(_: &()) -> Cow<'_, str> {
-        T::PLURAL.into()
+        T::Kind::URL_PATH_SEGMENT.into()
     }
 
     fn meta(&self) -> &ObjectMeta {
@@ -99,11 +97,8 @@ fn unread(of: &str) -> &'static [&'static str] {
 pub struct Pod(pub Arc<PodInfo>);
 
 impl Reduced for Pod {
-    type Scope = NamespaceResourceScope;
+    type Kind = core::Pod;
     type Source = core::Pod;
-    const GROUP: &'static str = "";
-    const KIND: &'static str = "Pod";
-    const PLURAL: &'static str = "pods";
 
     fn reduce(pod: core::Pod) -> (ObjectMeta, Self) {
         let mut info = PodInfo::new(&pod);
@@ -133,11 +128,8 @@ fn shared(labels: Labels) -> Labels {
 pub struct Node(pub Arc<NodeInfo>, pub Option<Report>);
 
 impl Reduced for Node {
-    type Scope = ClusterResourceScope;
+    type Kind = core::Node;
     type Source = core::Node;
-    const GROUP: &'static str = "";
-    const KIND: &'static str = "Node";
-    const PLURAL: &'static str = "nodes";
 
     fn reduce(node: core::Node) -> (ObjectMeta, Self) {
         let info = Arc::new(NodeInfo::new(&node));
@@ -155,11 +147,8 @@ pub struct OnlyMetadata {
 }
 
 impl Reduced for Namespace {
-    type Scope = ClusterResourceScope;
+    type Kind = core::Namespace;
     type Source = OnlyMetadata;
-    const GROUP: &'static str = "";
-    const KIND: &'static str = "Namespace";
-    const PLURAL: &'static str = "namespaces";
 
     fn reduce(source: OnlyMetadata) -> (ObjectMeta, Self) {
         let labels = Labels::from(source.metadata.labels.as_ref());
@@ -171,18 +160,12 @@ impl Reduced for Namespace {
 #[derive(Deserialize)]
 pub struct WithSelector<S> {
     metadata: ObjectMeta,
-    #[serde(default = "none")]
     spec: Option<SelectorSpec<S>>,
 }
 
 #[derive(Deserialize)]
 struct SelectorSpec<S> {
-    #[serde(default = "none")]
     selector: Option<S>,
-}
-
-fn none<T>() -> Option<T> {
-    None
 }
 
 type LabelMap = std::collections::BTreeMap<String, String>;
@@ -191,11 +174,8 @@ type LabelMap = std::collections::BTreeMap<String, String>;
 pub struct Service(pub Labels);
 
 impl Reduced for Service {
-    type Scope = NamespaceResourceScope;
+    type Kind = core::Service;
     type Source = WithSelector<LabelMap>;
-    const GROUP: &'static str = "";
-    const KIND: &'static str = "Service";
-    const PLURAL: &'static str = "services";
 
     fn reduce(source: Self::Source) -> (ObjectMeta, Self) {
         let labels = Labels::from(source.spec.and_then(|s| s.selector).as_ref());
@@ -203,59 +183,39 @@ impl Reduced for Service {
     }
 }
 
-/// A kind that owns pods and selects them.
-pub trait Workload: Reduced {
-    fn selector(&self) -> &Selector;
-}
+/// The pod selector of a ReplicaSet, StatefulSet or ReplicationController.
+#[derive(Clone, Debug)]
+pub struct Workload<K>(pub Selector, PhantomData<K>);
 
+/// Implements the reduction for a workload kind whose `spec.selector` has the type `$selector`.
 macro_rules! workload {
-    ($name:ident, $group:literal, $plural:literal, $selector:ty, $read:expr) => {
-        #[derive(Clone, Debug)]
-        pub struct $name(Selector);
-
-        impl Reduced for $name {
-            type Scope = NamespaceResourceScope;
+    ($kind:ty, $selector:ty, $parse:expr) => {
+        impl Reduced for Workload<$kind> {
+            type Kind = $kind;
             type Source = WithSelector<$selector>;
-            const GROUP: &'static str = $group;
-            const KIND: &'static str = stringify!($name);
-            const PLURAL: &'static str = $plural;
 
             fn reduce(source: Self::Source) -> (ObjectMeta, Self) {
-                let read: fn(Option<$selector>) -> Selector = $read;
-                (source.metadata, $name(read(source.spec.and_then(|s| s.selector))))
-            }
-        }
-
-        impl Workload for $name {
-            fn selector(&self) -> &Selector {
-                &self.0
+                let selector = source.spec.and_then(|spec| spec.selector);
+                (source.metadata, Workload($parse(selector.as_ref()), PhantomData))
             }
         }
     };
 }
 
-fn of_map(selector: Option<LabelMap>) -> Selector {
-    let pairs = selector.iter().flatten().map(|(k, v)| (k.as_str(), v.as_str()));
-    Selector::equal_to(pairs)
+fn equality_selector(labels: Option<&LabelMap>) -> Selector {
+    Selector::equal_to(labels.into_iter().flatten().map(|(k, v)| (k.as_str(), v.as_str())))
 }
 
-fn of_label_selector(selector: Option<LabelSelector>) -> Selector {
-    Selector::new(selector.as_ref())
-}
-
-workload!(ReplicationController, "", "replicationcontrollers", LabelMap, of_map);
-workload!(ReplicaSet, "apps", "replicasets", LabelSelector, of_label_selector);
-workload!(StatefulSet, "apps", "statefulsets", LabelSelector, of_label_selector);
+workload!(core::ReplicationController, LabelMap, equality_selector);
+workload!(apps::ReplicaSet, LabelSelector, Selector::new);
+workload!(apps::StatefulSet, LabelSelector, Selector::new);
 
 #[derive(Clone, Debug)]
 pub struct DisruptionBudget(pub Budget);
 
 impl Reduced for DisruptionBudget {
-    type Scope = NamespaceResourceScope;
+    type Kind = PodDisruptionBudget;
     type Source = PodDisruptionBudget;
-    const GROUP: &'static str = "policy";
-    const KIND: &'static str = "PodDisruptionBudget";
-    const PLURAL: &'static str = "poddisruptionbudgets";
 
     fn reduce(source: PodDisruptionBudget) -> (ObjectMeta, Self) {
         let budget = Budget::new(&source);
@@ -263,64 +223,18 @@ impl Reduced for DisruptionBudget {
     }
 }
 
+/// An object that is kept unchanged.
 #[derive(Clone, Debug)]
-pub struct PodGroup(pub Arc<workloads::PodGroup>);
+pub struct Whole<K>(pub Arc<K>);
 
-impl Reduced for PodGroup {
-    type Scope = NamespaceResourceScope;
-    type Source = workloads::PodGroup;
-    const GROUP: &'static str = "scheduling.k8s.io";
-    const VERSION: &'static str = "v1alpha2";
-    const KIND: &'static str = "PodGroup";
-    const PLURAL: &'static str = "podgroups";
+impl<K: Metadata<Ty = ObjectMeta> + DeserializeOwned + Clone + Debug + Send + Sync + 'static> Reduced for Whole<K> {
+    type Kind = K;
+    type Source = K;
 
-    fn reduce(source: Self::Source) -> (ObjectMeta, Self) {
-        (source.metadata.clone(), PodGroup(Arc::new(source)))
+    fn reduce(source: K) -> (ObjectMeta, Self) {
+        (source.metadata().clone(), Whole(Arc::new(source)))
     }
 }
-
-macro_rules! whole {
-    ($name:ident, $scope:ty, $source:ty, $group:literal, $plural:literal) => {
-        #[derive(Clone, Debug)]
-        pub struct $name(pub Arc<$source>);
-
-        impl Reduced for $name {
-            type Scope = $scope;
-            type Source = $source;
-            const GROUP: &'static str = $group;
-            const KIND: &'static str = stringify!($name);
-            const PLURAL: &'static str = $plural;
-
-            fn reduce(source: $source) -> (ObjectMeta, Self) {
-                (source.metadata.clone(), $name(Arc::new(source)))
-            }
-        }
-    };
-}
-
-whole!(PersistentVolumeClaim, NamespaceResourceScope, core::PersistentVolumeClaim, "", "persistentvolumeclaims");
-whole!(PersistentVolume, ClusterResourceScope, core::PersistentVolume, "", "persistentvolumes");
-whole!(CSINode, ClusterResourceScope, storage::CSINode, "storage.k8s.io", "csinodes");
-whole!(VolumeAttachment, ClusterResourceScope, storage::VolumeAttachment, "storage.k8s.io", "volumeattachments");
-whole!(CSIDriver, ClusterResourceScope, storage::CSIDriver, "storage.k8s.io", "csidrivers");
-whole!(
-    CSIStorageCapacity,
-    NamespaceResourceScope,
-    storage::CSIStorageCapacity,
-    "storage.k8s.io",
-    "csistoragecapacities"
-);
-whole!(StorageClass, ClusterResourceScope, storage::StorageClass, "storage.k8s.io", "storageclasses");
-whole!(ResourceClaim, NamespaceResourceScope, resource::ResourceClaim, "resource.k8s.io", "resourceclaims");
-whole!(ResourceSlice, ClusterResourceScope, resource::ResourceSlice, "resource.k8s.io", "resourceslices");
-whole!(
-    DeviceTaintRule,
-    ClusterResourceScope,
-    k8s_openapi::api::resource::v1::DeviceTaintRule,
-    "resource.k8s.io",
-    "devicetaintrules"
-);
-whole!(DeviceClass, ClusterResourceScope, resource::DeviceClass, "resource.k8s.io", "deviceclasses");
 
 #[cfg(test)]
 mod tests {
@@ -330,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_workload_is_its_selector() {
-        let set: Watched<ReplicaSet> = serde_json::from_value(json!({
+        let set: Watched<Workload<apps::ReplicaSet>> = serde_json::from_value(json!({
             "apiVersion": "apps/v1", "kind": "ReplicaSet",
             "metadata": {"name": "web", "namespace": "default", "annotations": {"big": "one"}},
             "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}, "template": {"spec": {}}},
@@ -338,8 +252,8 @@ mod tests {
         .expect("a ReplicaSet");
         assert_eq!(set.meta().name.as_deref(), Some("web"));
         assert!(set.meta().annotations.is_none());
-        assert!(set.object.selector().matches(&Labels::from([("app", "web")])));
-        assert!(!set.object.selector().matches(&Labels::from([("app", "db")])));
+        assert!(set.object.0.matches(&Labels::from([("app", "web")])));
+        assert!(!set.object.0.matches(&Labels::from([("app", "db")])));
     }
 
     #[test]

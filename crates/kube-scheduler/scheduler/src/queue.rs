@@ -341,13 +341,7 @@ impl Queue {
             Place::Backoff => self.backing_off.len(),
             Place::Unschedulable => self.unschedulable.len(),
             Place::Gated => self.gated,
-            Place::InFlight => {
-                self.entries.len()
-                    - self.active.count()
-                    - self.backing_off.len()
-                    - self.unschedulable.len()
-                    - self.gated
-            }
+            Place::InFlight => self.entries.values().filter(|entry| entry.place == Place::InFlight).count(),
         }
     }
 

@@ -41,6 +41,13 @@ impl Shared {
         Arc::new(Shared { core: Mutex::new(core), wake: Notify::new(), synced: AtomicBool::new(false) })
     }
 
+    /// Changes the state, and wakes the loop.
+    fn update<T>(&self, change: impl FnOnce(&mut Core) -> T) -> T {
+        let result = change(&mut self.core.lock());
+        self.wake.notify_one();
+        result
+    }
+
     /// Records that all informers have synced.
     pub fn set_synced(&self) {
         self.synced.store(true, Ordering::Release);
@@ -117,8 +124,7 @@ async fn write(shared: Arc<Shared>, writer: Arc<Writer>, effect: Effect, held: H
         std::process::exit(1);
     }
     writing.dec();
-    shared.core.lock().queue.slots.give_back(held);
-    shared.wake.notify_one();
+    shared.update(|core| core.queue.slots.give_back(held));
 }
 
 fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -> BoxFuture<'a, ()> {
@@ -138,8 +144,7 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
                 shared.core.lock().metrics.evicted(evicted, begun.elapsed());
             }
             if !evicted {
-                shared.core.lock().back_off(&report.pod, now());
-                shared.wake.notify_one();
+                shared.update(|core| core.back_off(&report.pod, now()));
             }
             if let Some(release) = report.release {
                 let claiming = ClaimWrites { pod: report.pod, steps: vec![release], waits_on: None };
@@ -148,20 +153,15 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
         }
         Effect::BindVolumes(selection) => {
             let Err(why) = writer.bind_volumes(&selection).await else { return };
-            let report = shared.core.lock().volume_binding_failed(&selection, &why, now());
-            shared.wake.notify_one();
+            let report = shared.update(|core| core.volume_binding_failed(&selection, &why, now()));
             if let Some(report) = report {
                 writer.report(&report).await;
             }
         }
         Effect::Group(GroupResult { group, effects, refusal }) => {
-            for some in effects
-                .into_iter()
-                .map(|effect| carry_out_boxed(shared, writer, effect))
-                .collect::<Vec<_>>()
-                .chunks_mut(MEMBERS_AT_ONCE)
-            {
-                futures::future::join_all(some).await;
+            let mut writes = Vec::from_iter(effects.into_iter().map(|effect| carry_out_boxed(shared, writer, effect)));
+            for batch in writes.chunks_mut(MEMBERS_AT_ONCE) {
+                futures::future::join_all(batch).await;
             }
             if refusal.is_some() {
                 writer.write_group_condition(&group, refusal.as_deref()).await;
@@ -174,21 +174,18 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
         }
         Effect::Claim(claiming) => {
             let outcomes = writer.claim(&claiming).await;
-            shared.core.lock().claimed(&claiming, outcomes, now());
-            shared.wake.notify_one();
+            shared.update(|core| core.claimed(&claiming, outcomes, now()));
         }
         Effect::ProcessPreemption(request) => {
             let response = writer.extenders.process_preemption(&request).await.map_err(|error| format!("{error:#}"));
-            let report = shared.core.lock().handle_preempt_response(request, response, now());
-            shared.wake.notify_one();
+            let report = shared.update(|core| core.handle_preempt_response(request, response, now()));
             if let Some(report) = report {
                 carry_out_boxed(shared, writer, Effect::Report(report)).await;
             }
         }
         Effect::FilterNodes(asked) => {
             let choice = writer.extenders.choose(&asked).await;
-            let effect = shared.core.lock().chosen(asked, choice, now());
-            shared.wake.notify_one();
+            let effect = shared.update(|core| core.chosen(asked, choice, now()));
             if let Some(effect) = effect {
                 carry_out_boxed(shared, writer, effect).await;
             }
@@ -205,8 +202,7 @@ async fn bind(shared: &Shared, writer: &Writer, binding: Binding) {
     if outcome == Bound::Yes {
         writer.post_bind(&binding).await;
     }
-    conclude(&mut shared.core.lock(), &binding, &outcome, [ended - begun, ended.elapsed()]);
-    shared.wake.notify_one();
+    shared.update(|core| conclude(core, &binding, &outcome, [ended - begun, ended.elapsed()]));
 }
 
 async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: ExtenderRounds) {
@@ -218,8 +214,7 @@ async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: Ex
     for request in &exchange.preempt_requests {
         victims.push(writer.extenders.process_preemption(request).await.map_err(|error| format!("{error:#}")));
     }
-    shared.core.lock().handle_group_responses(exchange, choices, victims, now());
-    shared.wake.notify_one();
+    shared.update(|core| core.handle_group_responses(exchange, choices, victims, now()));
 }
 
 fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, [bind, post_bind]: [Duration; 2]) {

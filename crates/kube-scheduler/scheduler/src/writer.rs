@@ -51,11 +51,6 @@ impl Writer {
         Writer { client, recorders, rate, extenders }
     }
 
-    #[must_use]
-    pub fn with_extenders(self, extenders: Extenders) -> Self {
-        Writer { extenders, ..self }
-    }
-
     pub(crate) fn pods(&self, pod: &PodInfo) -> Api<core::Pod> {
         Api::namespaced(self.client.clone(), &pod.namespace)
     }
@@ -248,8 +243,7 @@ fn reference(pod: &PodInfo) -> core::ObjectReference {
 fn truncated(mut note: String) -> String {
     const MARK: &str = " ...";
     if note.len() > MAX_EVENT_NOTE {
-        let end = (0..=MAX_EVENT_NOTE - MARK.len()).rev().find(|i| note.is_char_boundary(*i)).unwrap_or(0);
-        note.truncate(end);
+        note.truncate(note.floor_char_boundary(MAX_EVENT_NOTE - MARK.len()));
         note += MARK;
     }
     note

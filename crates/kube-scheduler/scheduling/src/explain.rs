@@ -122,7 +122,7 @@ impl Explanation {
     }
 
     fn explain_preemption(&mut self, profile: &Profile, attempt: &mut Attempt<'_>) {
-        let first = profile.post_filters().find_map(|plugin| Some((plugin.name(), plugin.post_filter(attempt)?)));
+        let first = profile.post_filters().find_map(|plugin| Some((plugin.name, plugin.post_filter(attempt)?)));
         let Some((plugin, post)) = first else { return };
         let messages = if post.attempted { default_preemption::explain_nodes(attempt, &post) } else { Vec::new() };
         if messages.is_empty() {
@@ -146,15 +146,15 @@ fn run_filters(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) ->
             PreFilter::Check(filter) => (None, filter),
             PreFilter::Only(names, filter) => (Some(names), filter),
             PreFilter::Reject(rejection) => {
-                anywhere.push((plugin.name(), rejection.to_string()));
+                anywhere.push((plugin.name, rejection.to_string()));
                 continue;
             }
         };
         for (node, against) in snapshot.nodes().iter().zip(&mut against) {
             if let Err(rejection) = verdict(&mut *filter, cycle, node) {
-                against.push((plugin.name(), rejection.to_string()));
+                against.push((plugin.name, rejection.to_string()));
             } else if only.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
-                against.push((plugin.name(), "not among the nodes that the pod requires".to_owned()));
+                against.push((plugin.name, "not among the nodes that the pod requires".to_owned()));
             }
         }
     }
@@ -187,7 +187,7 @@ fn scores(profile: &Profile, cycle: Cycle<'_>, nodes: &[&NodeInfo]) -> Vec<Vec<(
         let Some(scorer) = plugin.pre_score(cycle, nodes) else { continue };
         let mut scores: Vec<i64> = nodes.iter().map(|node| scorer.score(node)).collect();
         scorer.normalize(nodes, &mut scores);
-        all.iter_mut().zip(scores).for_each(|(of_node, score)| of_node.push((plugin.name(), score * weight)));
+        all.iter_mut().zip(scores).for_each(|(of_node, score)| of_node.push((plugin.name, score * weight)));
     }
     all
 }

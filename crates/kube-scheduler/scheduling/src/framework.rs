@@ -99,8 +99,6 @@ pub enum Permit {
 
 /// A scheduler plugin. The default methods have no effect on the decision.
 pub trait Plugin: Send + Sync {
-    fn name(&self) -> &'static str;
-
     /// Whether the pod may enter the active queue at all.
     fn pre_enqueue(&self, _pod: &PodInfo) -> Result<(), Rejection> {
         Ok(())

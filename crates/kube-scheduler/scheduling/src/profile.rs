@@ -59,6 +59,20 @@ pub enum ProfileError {
     NoBinder { profile: String },
 }
 
+/// A plugin, with the name of its row in the plugin table.
+pub struct NamedPlugin {
+    pub name: &'static str,
+    pub plugin: Arc<dyn Plugin>,
+}
+
+impl std::ops::Deref for NamedPlugin {
+    type Target = dyn Plugin;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.plugin
+    }
+}
+
 pub struct Profile {
     pub scheduler_name: Box<str>,
     pub percentage_of_nodes_to_score: Option<u8>,
@@ -66,14 +80,14 @@ pub struct Profile {
     /// How long a pod waits for the binding conditions of its devices.
     pub device_timeout: Duration,
     pub(crate) version: Version,
-    plugins: Vec<Arc<dyn Plugin>>,
+    plugins: Vec<NamedPlugin>,
     /// For each [`Point`], the indexes into `plugins` and the weights.
     points: [Vec<(usize, i64)>; Point::ALL.len()],
 }
 
 impl Profile {
     pub fn new(config: &ProfileConfig) -> Result<Self, ProfileError> {
-        Self::from_table(config, TABLE)
+        Self::from_table(config, TABLE, Features::DEFAULT)
     }
 
     /// Like [`Self::new`], with the given feature gates.
@@ -82,15 +96,11 @@ impl Profile {
         let row = |row: &Row| {
             if scores_capacity && row.name == volume_binding::NAME { volume_binding::scoring::ROW } else { *row }
         };
-        Self::assemble(config, &Vec::from_iter(TABLE.iter().map(row)), features)
+        Self::from_table(config, &Vec::from_iter(TABLE.iter().map(row)), features)
     }
 
-    /// Builds a profile from other plugins than those of [`TABLE`]. Each is enabled unless `config` disables it.
-    pub fn from_table(config: &ProfileConfig, table: &[Row]) -> Result<Self, ProfileError> {
-        Self::assemble(config, table, Features::DEFAULT)
-    }
-
-    fn assemble(config: &ProfileConfig, table: &[Row], features: Features) -> Result<Self, ProfileError> {
+    /// Builds a profile from the plugins of `table`. Each is enabled unless `config` disables it.
+    pub fn from_table(config: &ProfileConfig, table: &[Row], features: Features) -> Result<Self, ProfileError> {
         let name = config.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER_NAME);
         let enabled = config.points.values().chain([&config.multi_point]).flat_map(|set| &set.enabled);
         let mut named = config.args.keys().chain(enabled.map(|(plugin, _)| plugin));
@@ -121,10 +131,10 @@ impl Profile {
 
     /// Builds a plugin, once for all of its points, and returns its index.
     fn build(&mut self, row: &Row, args: &Value) -> Result<usize, ArgsError> {
-        if let Some(at) = self.plugins.iter().position(|plugin| plugin.name() == row.name) {
+        if let Some(at) = self.plugins.iter().position(|plugin| plugin.name == row.name) {
             return Ok(at);
         }
-        self.plugins.push((row.build)(args)?.into());
+        self.plugins.push(NamedPlugin { name: row.name, plugin: (row.build)(args)?.into() });
         Ok(self.plugins.len() - 1)
     }
 
@@ -137,47 +147,47 @@ impl Profile {
         }
     }
 
-    pub fn at(&self, point: Point) -> impl Iterator<Item = &dyn Plugin> {
-        self.points[point as usize].iter().map(|(at, _)| &*self.plugins[*at])
+    pub fn at(&self, point: Point) -> impl Iterator<Item = &NamedPlugin> {
+        self.points[point as usize].iter().map(|(at, _)| &self.plugins[*at])
     }
 
     pub fn has(&self, point: Point, plugin: &str) -> bool {
-        self.at(point).any(|own| own.name() == plugin)
+        self.at(point).any(|own| own.name == plugin)
     }
 
-    pub fn queue_sort(&self) -> &Arc<dyn Plugin> {
+    pub fn queue_sort(&self) -> &NamedPlugin {
         &self.plugins[self.points[Point::QueueSort as usize][0].0]
     }
 
-    pub fn filters(&self) -> impl Iterator<Item = &dyn Plugin> {
+    pub fn filters(&self) -> impl Iterator<Item = &NamedPlugin> {
         self.at(Point::Filter)
     }
 
-    pub fn post_filters(&self) -> impl Iterator<Item = &dyn Plugin> {
+    pub fn post_filters(&self) -> impl Iterator<Item = &NamedPlugin> {
         self.at(Point::PostFilter)
     }
 
-    pub fn scores(&self) -> impl Iterator<Item = (&dyn Plugin, i64)> {
-        self.points[Point::Score as usize].iter().map(|(at, weight)| (&*self.plugins[*at], *weight))
+    pub fn scores(&self) -> impl Iterator<Item = (&NamedPlugin, i64)> {
+        self.points[Point::Score as usize].iter().map(|(at, weight)| (&self.plugins[*at], *weight))
     }
 
     /// Runs `preEnqueue`, and returns the first rejection.
     pub fn gate(&self, pod: &PodInfo) -> Option<(&'static str, Rejection)> {
-        self.at(Point::PreEnqueue).find_map(|plugin| Some((plugin.name(), plugin.pre_enqueue(pod).err()?)))
+        self.at(Point::PreEnqueue).find_map(|plugin| Some((plugin.name, plugin.pre_enqueue(pod).err()?)))
     }
 
     /// Runs `permit`. Returns the first denial, or else the shortest wait, or `None` if all plugins allow the pod.
     pub fn run_permit(&self, cycle: Cycle<'_>, node: &NodeInfo) -> Option<(&'static str, Permit)> {
-        let answers = self.at(Point::Permit).map(|plugin| (plugin.name(), plugin.permit(cycle, node)));
+        let answers = self.at(Point::Permit).map(|plugin| (plugin.name, plugin.permit(cycle, node)));
         answers.filter(|(_, permit)| *permit != Permit::Allow).min_by_key(|(_, permit)| match permit {
             Permit::Wait(longest) => Some(*longest),
             _ => None,
         })
     }
 
-    /// Whether `event` may make a pod schedulable that `plugins` rejected.
-    pub fn hint(&self, plugins: impl IntoIterator<Item = &'static str>, pod: &PodInfo, event: Event<'_>) -> bool {
-        plugins.into_iter().any(|name| self.plugins.iter().any(|p| p.name() == name && p.hint(pod, event)))
+    /// Whether `event` may make a pod schedulable that `plugin` rejected.
+    pub fn hint(&self, plugin: &str, pod: &PodInfo, event: Event<'_>) -> bool {
+        self.plugins.iter().any(|p| p.name == plugin && p.hint(pod, event))
     }
 }
 
@@ -220,13 +230,13 @@ mod tests {
     use super::*;
 
     fn filters(config: &ProfileConfig) -> Vec<&'static str> {
-        Profile::new(config).expect("a valid profile").filters().map(|p| p.name()).collect()
+        Profile::new(config).expect("a valid profile").filters().map(|p| p.name).collect()
     }
 
     #[test]
     fn defaults_have_upstreams_weights() {
         let profile = Profile::default();
-        let mut weights: Vec<_> = profile.scores().map(|(p, w)| (p.name(), w)).collect();
+        let mut weights: Vec<_> = profile.scores().map(|(p, w)| (p.name, w)).collect();
         weights.sort();
         assert_eq!(
             weights,
@@ -255,7 +265,7 @@ mod tests {
         let weighted = PluginSet { enabled: vec![("ImageLocality".into(), Some(9))], ..PluginSet::default() };
         config.points.insert(Point::Score, weighted);
         let profile = Profile::new(&config).expect("a valid profile");
-        assert!(profile.scores().any(|(p, w)| p.name() == "ImageLocality" && w == 9));
+        assert!(profile.scores().any(|(p, w)| p.name == "ImageLocality" && w == 9));
     }
 
     #[test]

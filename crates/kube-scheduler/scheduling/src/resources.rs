@@ -61,19 +61,8 @@ impl Resources {
         names.map(|name| (name, self.get(name)))
     }
 
-    pub fn is_zero(&self) -> bool {
-        self.milli_cpu == 0
-            && self.memory == 0
-            && self.ephemeral_storage == 0
-            && self.scalars.values().all(|amount| *amount == 0)
-    }
-
     pub fn add(&mut self, other: &Resources) {
         self.combine(other, i64::saturating_add);
-    }
-
-    pub fn subtract(&mut self, other: &Resources) {
-        self.combine(other, i64::saturating_sub);
     }
 
     /// Subtracts `part` from a sum. A sum that has saturated is inexact, and is recomputed from `rest`.
@@ -83,7 +72,7 @@ impl Resources {
             *self = Self::default();
             return rest.for_each(|other| self.add(other));
         }
-        self.subtract(part);
+        self.combine(part, i64::saturating_sub);
         self.scalars.retain(|_, amount| *amount != 0);
     }
 

@@ -32,12 +32,6 @@ pub struct ResultCache {
     groups: Lru<PodCounts>,
 }
 
-impl std::fmt::Debug for ResultCache {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ResultCache").field("classes", &self.classes.0.len()).finish_non_exhaustive()
-    }
-}
-
 impl ResultCache {
     pub(crate) fn of(&mut self, pod: &PodInfo) -> (&mut LocalResults, &mut PodCounts) {
         (self.classes.of(pod, PodInfo::has_same_requirements), self.groups.of(pod, PodInfo::is_equivalent))

@@ -98,17 +98,6 @@ pub fn schedule(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64
     decide(profile, snapshot, pod, seed, None, false, &mut |_| {})
 }
 
-/// Like [`schedule`], but faster, because it reuses the cached results for equivalent pods.
-pub fn schedule_cached(
-    profile: &Profile,
-    snapshot: &Snapshot,
-    pod: &PodInfo,
-    seed: u64,
-    cache: &mut ResultCache,
-) -> Decision {
-    decide(profile, snapshot, pod, seed, Some(cache), false, &mut |_| {})
-}
-
 /// Decides which nodes fit, and leaves the choice to the caller.
 pub fn candidates(
     profile: &Profile,
@@ -205,7 +194,7 @@ pub fn rejected_by_extenders(
 pub fn still_fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
     const ASKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
     let Some(node) = snapshot.node(node) else { return false };
-    let mut asked = profile.filters().filter(|plugin| ASKED.contains(&plugin.name()));
+    let mut asked = profile.filters().filter(|plugin| ASKED.contains(&plugin.name));
     asked.all(|plugin| match plugin.pre_filter(Cycle { snapshot, pod }) {
         PreFilter::Skip => true,
         PreFilter::Check(filter) => filter.filter(node).is_ok(),
@@ -258,7 +247,7 @@ fn pre_filter<'a>(
     let Cycle { snapshot, .. } = attempt.cycle;
     let mut only: Option<(BTreeSet<&str>, Vec<&'static str>)> = None;
     for plugin in profile.filters() {
-        let kept = group.as_deref_mut().and_then(|group| group.filters.take(plugin.name(), snapshot));
+        let kept = group.as_deref_mut().and_then(|group| group.filters.take(plugin.name, snapshot));
         let first = match kept {
             Some(kept) => plugin.pre_filter_again(attempt.cycle, kept),
             None => plugin.pre_filter(attempt.cycle),
@@ -268,21 +257,21 @@ fn pre_filter<'a>(
             PreFilter::Reject(_) => "UnschedulableAndUnresolvable",
             _ => "Success",
         };
-        passed(Stage::of("PreFilter", plugin.name(), status));
+        passed(Stage::of("PreFilter", plugin.name, status));
         match first {
             PreFilter::Skip => {}
-            PreFilter::Check(filter) => attempt.filters.push((plugin.name(), filter)),
+            PreFilter::Check(filter) => attempt.filters.push((plugin.name, filter)),
             PreFilter::Only(names, filter) => {
-                attempt.filters.push((plugin.name(), filter));
+                attempt.filters.push((plugin.name, filter));
                 only = Some(match only {
-                    None => (names, vec![plugin.name()]),
+                    None => (names, vec![plugin.name]),
                     Some((before, mut by)) => {
-                        by.push(plugin.name());
+                        by.push(plugin.name);
                         (before.intersection(&names).copied().collect(), by)
                     }
                 });
             }
-            PreFilter::Reject(rejection) => return Err((plugin.name(), rejection)),
+            PreFilter::Reject(rejection) => return Err((plugin.name, rejection)),
         }
     }
     let Some((names, by)) = only else { return Ok(snapshot.in_order().into()) };
@@ -342,19 +331,19 @@ fn total_scores(
     let nodes: &[&NodeInfo] = &Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
     let (mut totals, mut scorers) = (vec![0; nodes.len()], Vec::new());
     for (plugin, weight) in profile.scores() {
-        let kept = group.as_deref_mut().and_then(|group| group.scores.take(plugin.name(), cycle.snapshot));
+        let kept = group.as_deref_mut().and_then(|group| group.scores.take(plugin.name, cycle.snapshot));
         let scorer = match kept {
             Some(kept) => plugin.pre_score_again(cycle, nodes, kept),
             None => plugin.pre_score(cycle, nodes),
         };
-        passed(Stage::of("PreScore", plugin.name(), if scorer.is_some() { "Success" } else { "Skip" }));
+        passed(Stage::of("PreScore", plugin.name, if scorer.is_some() { "Success" } else { "Skip" }));
         scorers.extend(scorer.map(|scorer| (plugin, weight, scorer)));
     }
     passed(Stage::whole("PreScore", true));
     for (plugin, weight, scorer) in scorers {
         let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
             Some(class) => {
-                let known = class.scores.entry(plugin.name()).or_default();
+                let known = class.scores.entry(plugin.name).or_default();
                 let score = |(at, node): (&usize, &&NodeInfo)| {
                     known.get_or(*at, cycle.snapshot.version(*at), || scorer.score(node))
                 };
@@ -364,9 +353,9 @@ fn total_scores(
         };
         scorer.normalize(nodes, &mut scores);
         totals.iter_mut().zip(scores).for_each(|(total, score)| *total += score * weight);
-        passed(Stage::of("Score", plugin.name(), "Success"));
+        passed(Stage::of("Score", plugin.name, "Success"));
         if let (Some(group), Some(sums)) = (&mut group, scorer.into_sums()) {
-            group.scores.put(plugin.name(), cycle.snapshot, sums);
+            group.scores.put(plugin.name, cycle.snapshot, sums);
         }
     }
     totals

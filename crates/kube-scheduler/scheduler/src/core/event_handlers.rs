@@ -227,7 +227,7 @@ impl Core {
                     return false;
                 }
                 let profile = self.profiles.get(pod);
-                let hint = |plugin| profile.is_some_and(|profile| profile.hint([plugin], pod, event));
+                let hint = |plugin| profile.is_some_and(|profile| profile.hint(plugin, pod, event));
                 plugins.is_empty()
                     || match timed.take() {
                         Some(metrics) => plugins.iter().any(|plugin| metrics.hint(plugin, event.name(), hint)),

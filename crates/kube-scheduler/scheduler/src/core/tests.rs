@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::devices::ClaimWriteResult;
 use crate::extender::nodes::Choice;
+use crate::queue::Place;
 use crate::report::Report;
 use crate::testing::{on, pod};
 
@@ -85,7 +86,7 @@ fn what_extenders_choose_must_still_fit() {
         fixture.core.chosen(second, Choice::Nodes([("a".into(), 0)].into()), fixture.now).is_none(),
         "it has no room any more"
     );
-    assert_eq!(fixture.core.waiting(Place::Backoff), 1);
+    assert_eq!(fixture.core.queue.count(Place::Backoff), 1);
 }
 
 #[test]
@@ -430,7 +431,7 @@ fn a_cel_runtime_error_is_a_scheduler_error() {
     let report = fixture.report();
     let why = "class gpu: selector #0: CEL runtime error: no such key: good";
     assert_eq!(report.message, format!("running \"DynamicResources\" filter plugin: {why}"));
-    assert_eq!((report.reason, fixture.core.waiting(Place::Backoff)), ("SchedulerError", 1));
+    assert_eq!((report.reason, fixture.core.queue.count(Place::Backoff)), ("SchedulerError", 1));
     assert!(fixture.step().is_none(), "the pod waits for its back-off");
 }
 

@@ -13,7 +13,6 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use scheduling::PodInfo;
 use scheduling::devices::Step;
-use scheduling::post_filter::Nomination;
 use serde_json::json;
 
 use super::{Writer, error_message};
@@ -42,8 +41,7 @@ impl Writer {
         }
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) {
             let message = format!("running PreBind plugin \"DynamicResources\": {error}");
-            let report = Report::new(pod.clone(), "SchedulerError", message);
-            self.report(&Report { nomination: Nomination::Clear, ..report }).await;
+            self.report(&Report::clearing_nomination(pod.clone(), "SchedulerError", message)).await;
         }
         outcomes
     }

@@ -6,8 +6,4 @@ pub const NAME: &str = "DefaultBinder";
 
 pub struct DefaultBinder;
 
-impl Plugin for DefaultBinder {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-}
+impl Plugin for DefaultBinder {}

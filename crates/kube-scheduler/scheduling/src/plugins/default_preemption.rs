@@ -54,10 +54,6 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 pub const NAME: &str = "DefaultPreemption";
 
 impl Plugin for DefaultPreemption {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
     fn post_filter(&self, attempt: &mut Attempt<'_>) -> Option<PostFilter> {
         let mut result = self.preempt(attempt);
         result.attempted = true;

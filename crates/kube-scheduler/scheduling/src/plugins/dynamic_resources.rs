@@ -52,10 +52,6 @@ fn duration(field: &str, text: Option<String>) -> Result<Option<Duration>, ArgsE
 }
 
 impl Plugin for DynamicResources {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
     fn pre_enqueue(&self, pod: &PodInfo) -> Result<(), Rejection> {
         if pod.device_claims.iter().all(|claim| claim.name.is_some()) {
             return Ok(());

@@ -18,19 +18,11 @@ struct Images<'a> {
 }
 
 impl Plugin for ImageLocality {
-    fn name(&self) -> &'static str {
-        "ImageLocality"
-    }
-
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
         let (images, snapshot) = (&cycle.pod.images, cycle.snapshot);
         let share = |image| snapshot.nodes_with_image(image) as f64 / snapshot.nodes().len() as f64;
         let spread = images.iter().map(|image| (&**image, share(image))).filter(|(_, share)| *share > 0.0).collect();
         Some(Box::new(Images { spread, max: MAX_CONTAINER_THRESHOLD * images.len().max(1) as i64 }))
-    }
-
-    fn hint(&self, _pod: &crate::pod::PodInfo, _event: crate::event::Event<'_>) -> bool {
-        false
     }
 }
 

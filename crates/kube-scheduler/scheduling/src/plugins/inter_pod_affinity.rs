@@ -155,10 +155,6 @@ impl Filter for AffinityCounts<'_> {
 struct AffinityScores(TopologySums);
 
 impl Plugin for InterPodAffinity {
-    fn name(&self) -> &'static str {
-        "InterPodAffinity"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let affinity_counts = AffinityCounts::new(cycle);
         if affinity_counts.can_skip() { PreFilter::Skip } else { PreFilter::Check(Box::new(affinity_counts)) }

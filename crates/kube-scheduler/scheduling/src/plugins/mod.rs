@@ -62,16 +62,16 @@ pub const TABLE: &[Row] = &[
     Row { name: "NodeResourcesFit", points: &[Filter, Score], weight: 1, build: node_resources_fit::build },
     Row { name: "VolumeRestrictions", points: &[Filter], weight: 0, build: |_| Ok(Box::new(volume_restrictions::VolumeRestrictions)) },
     Row { name: "NodeVolumeLimits", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_volume_limits::NodeVolumeLimits)) },
-    Row { name: "VolumeBinding", points: &[Filter, Reserve, PreBind], weight: 0, build: |_| Ok(Box::new(volume_binding::VolumeBinding)) },
+    Row { name: volume_binding::NAME, points: &[Filter, Reserve, PreBind], weight: 0, build: |_| Ok(Box::new(volume_binding::VolumeBinding)) },
     Row { name: "VolumeZone", points: &[Filter], weight: 0, build: |_| Ok(Box::new(volume_zone::VolumeZone)) },
     Row { name: "PodTopologySpread", points: &[Filter, Score], weight: 2, build: pod_topology_spread::build },
     Row { name: "InterPodAffinity", points: &[Filter, Score], weight: 2, build: inter_pod_affinity::build },
-    Row { name: "DynamicResources", points: &[PreEnqueue, Filter, PostFilter, Score, Reserve, PreBind], weight: 2, build: dynamic_resources::build },
+    Row { name: dynamic_resources::NAME, points: &[PreEnqueue, Filter, PostFilter, Score, Reserve, PreBind], weight: 2, build: dynamic_resources::build },
     Row { name: "NodeDeclaredFeatures", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_declared_features::NodeDeclaredFeatures)) },
-    Row { name: "DefaultPreemption", points: &[PostFilter], weight: 0, build: default_preemption::build },
+    Row { name: default_preemption::NAME, points: &[PostFilter], weight: 0, build: default_preemption::build },
     Row { name: "NodeResourcesBalancedAllocation", points: &[Score], weight: 1, build: node_resources_balanced_allocation::build },
     Row { name: "ImageLocality", points: &[Score], weight: 1, build: |_| Ok(Box::new(image_locality::ImageLocality)) },
-    Row { name: "DefaultBinder", points: &[Bind], weight: 0, build: |_| Ok(Box::new(default_binder::DefaultBinder)) },
+    Row { name: default_binder::NAME, points: &[Bind], weight: 0, build: |_| Ok(Box::new(default_binder::DefaultBinder)) },
 ];
 
 /// Whether this plugin's rejection can be resolved by a pod that is added, or that changes without freeing resources.

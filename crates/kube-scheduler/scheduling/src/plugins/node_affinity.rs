@@ -60,10 +60,6 @@ struct Required<'a> {
 struct Preferred<'a>(Vec<&'a (i64, NodeTerm)>);
 
 impl Plugin for NodeAffinity {
-    fn name(&self) -> &'static str {
-        "NodeAffinity"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let own = cycle.pod.node_affinity.as_deref();
         let asks = own.is_some_and(|a| a.required.is_some() || !a.selector.is_everything());

@@ -11,10 +11,6 @@ pub struct NodeDeclaredFeatures;
 struct Needed<'a>(&'a [Box<str>]);
 
 impl Plugin for NodeDeclaredFeatures {
-    fn name(&self) -> &'static str {
-        "NodeDeclaredFeatures"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let features = &cycle.pod.features;
         if features.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Needed(features))) }

@@ -11,10 +11,6 @@ pub struct NodeName;
 struct Named<'a>(&'a str);
 
 impl Plugin for NodeName {
-    fn name(&self) -> &'static str {
-        "NodeName"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         if cycle.pod.node_name.is_empty() {
             return PreFilter::Skip;

@@ -16,10 +16,6 @@ fn clash(wanted: &[HostPort], taken: &[HostPort]) -> bool {
 }
 
 impl Plugin for NodePorts {
-    fn name(&self) -> &'static str {
-        "NodePorts"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         if cycle.pod.host_ports.is_empty() {
             return PreFilter::Skip;

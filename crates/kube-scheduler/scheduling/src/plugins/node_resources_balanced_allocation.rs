@@ -38,20 +38,12 @@ struct Balance<'a> {
 }
 
 impl Plugin for NodeResourcesBalancedAllocation {
-    fn name(&self) -> &'static str {
-        "NodeResourcesBalancedAllocation"
-    }
-
     /// Skips pods without requests, because scoring them by balance would put them all on one node.
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
         if asks_for_nothing(cycle.pod, &self.resources) {
             return None;
         }
         Some(Box::new(Balance { pod: cycle.pod, resources: &self.resources }))
-    }
-
-    fn hint(&self, _pod: &PodInfo, _event: crate::event::Event<'_>) -> bool {
-        false
     }
 }
 

@@ -108,10 +108,6 @@ struct FitScore<'a> {
 }
 
 impl Plugin for NodeResourcesFit {
-    fn name(&self) -> &'static str {
-        "NodeResourcesFit"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let served = scalars(cycle.pod).filter(|name| cycle.snapshot.devices.class_of(name).is_some()).collect();
         PreFilter::Check(Box::new(Fit { pod: cycle.pod, args: &self.args, served }))
@@ -206,13 +202,8 @@ impl NodeResourcesFit {
         let percent = |part: i64| (i128::from(part) * i128::from(MAX_NODE_SCORE) / i128::from(allocatable)) as i64;
         let over = requested > allocatable;
         match strategy {
-            Strategy::LeastAllocated => {
-                if over {
-                    0
-                } else {
-                    percent(allocatable - requested)
-                }
-            }
+            Strategy::LeastAllocated if over => 0,
+            Strategy::LeastAllocated => percent(allocatable - requested),
             Strategy::MostAllocated => percent(requested.min(allocatable)),
             Strategy::RequestedToCapacityRatio => interpolate(&self.shape, if over { 100 } else { percent(requested) }),
         }

@@ -17,10 +17,6 @@ fn tolerates_cordon(pod: &PodInfo) -> bool {
 }
 
 impl Plugin for NodeUnschedulable {
-    fn name(&self) -> &'static str {
-        "NodeUnschedulable"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         if tolerates_cordon(cycle.pod) { PreFilter::Skip } else { PreFilter::Check(Box::new(Uncordoned)) }
     }

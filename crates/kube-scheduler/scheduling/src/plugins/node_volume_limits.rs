@@ -47,10 +47,6 @@ fn collect<'a>(storage: &'a Storage, pod: &'a PodInfo, into: &mut Attached<'a>) 
 }
 
 impl Plugin for NodeVolumeLimits {
-    fn name(&self) -> &'static str {
-        "NodeVolumeLimits"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let (storage, csi) = (&cycle.snapshot.storage, &cycle.snapshot.csi);
         if storage.limits.is_empty() && csi.required.is_empty() {

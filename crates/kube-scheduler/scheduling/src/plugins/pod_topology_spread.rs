@@ -96,9 +96,6 @@ impl PodTopologySpread {
         }
         defaults.map(|c| SpreadConstraint { selector: selector.clone(), ..c.clone() }).collect()
     }
-}
-
-impl PodTopologySpread {
     fn spread<'a>(
         &'a self,
         cycle: Cycle<'a>,
@@ -159,10 +156,6 @@ fn has_all_keys(constraints: &[SpreadConstraint], labels: &Labels) -> bool {
 }
 
 impl Plugin for PodTopologySpread {
-    fn name(&self) -> &'static str {
-        "PodTopologySpread"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let constraints = self.constraints(cycle, true);
         if constraints.is_empty() {

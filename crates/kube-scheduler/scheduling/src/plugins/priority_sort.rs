@@ -6,10 +6,6 @@ use crate::pod::PodInfo;
 pub struct PrioritySort;
 
 impl Plugin for PrioritySort {
-    fn name(&self) -> &'static str {
-        "PrioritySort"
-    }
-
     fn rank(&self, pod: &PodInfo) -> i64 {
         pod.priority.into()
     }

@@ -8,10 +8,6 @@ use crate::rejection::Rejection;
 pub struct SchedulingGates;
 
 impl Plugin for SchedulingGates {
-    fn name(&self) -> &'static str {
-        "SchedulingGates"
-    }
-
     fn pre_enqueue(&self, pod: &PodInfo) -> Result<(), Rejection> {
         if pod.gates.is_empty() {
             return Ok(());

@@ -14,10 +14,6 @@ struct Tolerations<'a>(&'a [Toleration]);
 struct Preferences<'a>(Vec<&'a Toleration>);
 
 impl Plugin for TaintToleration {
-    fn name(&self) -> &'static str {
-        "TaintToleration"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         PreFilter::Check(Box::new(Tolerations(&cycle.pod.tolerations)))
     }

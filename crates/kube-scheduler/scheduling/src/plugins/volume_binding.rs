@@ -164,10 +164,6 @@ fn reaches(places: &PvAffinity, node: &NodeInfo) -> bool {
 }
 
 impl Plugin for VolumeBinding {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let Cycle { snapshot, pod } = cycle;
         if pod.claims.is_empty() {

@@ -28,10 +28,6 @@ impl Exclusive<'_> {
 }
 
 impl Plugin for VolumeRestrictions {
-    fn name(&self) -> &'static str {
-        "VolumeRestrictions"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let Cycle { snapshot, pod } = cycle;
         let exclusive = |name: &&str| {

@@ -35,10 +35,6 @@ fn places(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'s
 }
 
 impl Plugin for VolumeZone {
-    fn name(&self) -> &'static str {
-        "VolumeZone"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let Cycle { snapshot, pod } = cycle;
         let storage = &snapshot.storage;

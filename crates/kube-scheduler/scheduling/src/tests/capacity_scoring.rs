@@ -41,7 +41,7 @@ fn scores(snapshot: &Snapshot, args: Value, claims: &[&str]) -> Vec<i64> {
     let volume = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
     let pod = &pod("p", json!({"spec": {"volumes": Vec::from_iter(claims.iter().map(volume))}}));
     let profile = profile(Version::V1_37, args).expect("a valid profile");
-    let (plugin, _) = profile.scores().find(|(plugin, _)| plugin.name() == NAME).expect("a scoring plugin");
+    let (plugin, _) = profile.scores().find(|(plugin, _)| plugin.name == NAME).expect("a scoring plugin");
     let score = plugin.pre_score(Cycle { snapshot, pod }, &[]);
     score.iter().flat_map(|score| snapshot.nodes().iter().map(|node| score.score(node))).collect()
 }

@@ -8,7 +8,7 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::result_cache::ResultCache;
-use crate::schedule::{Decision, Outcome, schedule, schedule_cached};
+use crate::schedule::{Decision, Outcome, decide, schedule};
 use crate::seed::mix;
 use crate::selector::Selector;
 use crate::snapshot::{Budget, Snapshot};
@@ -107,7 +107,7 @@ fn compare(mut rng: Rng) {
         // The pod may already be nominated to a node.
         let asked = if rng.roll(2) == 0 { new } else { Arc::new(asking("other", &mut rng)) };
         let expected = schedule(&profile, &snapshot, &asked, turn);
-        let decided = schedule_cached(&profile, &snapshot, &asked, turn, &mut cache);
+        let decided = decide(&profile, &snapshot, &asked, turn, Some(&mut cache), false, &mut |_| {});
         assert_eq!(describe(&decided), describe(&expected), "turn {turn}");
     }
 }

@@ -23,10 +23,6 @@ fn note(point: &str, pod: &str) {
 struct TestPlugin;
 
 impl Plugin for TestPlugin {
-    fn name(&self) -> &'static str {
-        "Own"
-    }
-
     fn rank(&self, pod: &PodInfo) -> i64 {
         -pod.requests.exact.milli_cpu
     }
@@ -79,9 +75,9 @@ fn fixture() -> Fixture {
     let table =
         [plugins::TABLE, &[Row { name: "Own", points, weight: 0, build: |_| Ok(Box::new(TestPlugin)) }]].concat();
     let mut config = ProfileConfig::default();
-    assert!(Profile::from_table(&config, &table).is_err(), "two would sort");
+    assert!(Profile::from_table(&config, &table, features::Features::DEFAULT).is_err(), "two would sort");
     config.points.entry(Point::QueueSort).or_default().disabled.push("PrioritySort".into());
-    let profile = Profile::from_table(&config, &table).expect("a valid profile");
+    let profile = Profile::from_table(&config, &table, features::Features::DEFAULT).expect("a valid profile");
     let core = Core::new(vec![profile], Backoff::default(), 1, Metrics::new(&daemon::metrics::Metrics::default()));
     let binders = [&[&TestPlugin as &dyn Binder], binder::TABLE].concat();
     let mut fixture = Fixture { core: core.with_binders(&binders), now: Instant::now() };

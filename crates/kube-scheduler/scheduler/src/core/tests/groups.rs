@@ -40,7 +40,7 @@ fn members_wait_for_their_group_and_for_each_other() {
     assert!(fixture.step().is_none());
     fixture.pod(&member("second", 600));
     assert_eq!(grouping(&mut fixture).0.len(), 2);
-    assert_eq!((fixture.milli_cpu("a"), fixture.milli_cpu("b"), fixture.core.waiting(Place::Gated)), (600, 600, 1));
+    assert_eq!((fixture.milli_cpu("a"), fixture.milli_cpu("b"), fixture.core.queue.count(Place::Gated)), (600, 600, 1));
     fixture.pod(&member("third", 100));
     fixture.binding();
 }
@@ -209,7 +209,7 @@ fn nobody_is_bound_unless_extenders_take_enough() {
         fixture.core.handle_group_responses(exchange, vec![only("c"), second], Vec::new(), fixture.now);
         (
             String::from_iter(grouping(&mut fixture).0.iter().map(|binding| &*binding.node)),
-            fixture.core.waiting(Place::Backoff),
+            fixture.core.queue.count(Place::Backoff),
         )
     };
     assert_eq!(bound_after(only("c")), ("cc".into(), 0));

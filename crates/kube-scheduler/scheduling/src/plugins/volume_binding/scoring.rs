@@ -38,10 +38,6 @@ fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 }
 
 impl Plugin for ScoringVolumeBinding {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         VolumeBinding.pre_filter(cycle)
     }
