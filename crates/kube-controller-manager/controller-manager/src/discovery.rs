@@ -37,10 +37,8 @@ impl Discovered {
     /// Keeps the previous kinds of the groups for which discovery failed, because they probably still exist.
     #[must_use]
     pub fn keeping_failed_groups(mut self, before: &Self) -> Self {
-        let silent = before.kinds.iter().filter(|(_, served)| self.unknown.contains(&*served.kind.group));
-        let silent: Vec<_> = silent.map(|(name, served)| (name.clone(), served.clone())).collect();
-        for (name, served) in silent {
-            self.kinds.entry(name).or_insert(served);
+        for (name, served) in before.kinds.iter().filter(|(_, served)| self.unknown.contains(&*served.kind.group)) {
+            self.kinds.entry(name.clone()).or_insert_with(|| served.clone());
         }
         self
     }

@@ -197,10 +197,15 @@ impl Executor {
 
     /// Waits for the rate limit, and returns whether this instance still leads. For writes that are not part of a plan.
     pub async fn may_write(&self) -> bool {
+        self.throttle().await;
+        !self.term.is_cancelled() && !self.tenure.has_lapsed()
+    }
+
+    /// Waits for the client rate limit, if there is one.
+    async fn throttle(&self) {
         if let Some(rate) = &self.rate {
             self.term.run_until_cancelled(rate.turn()).await;
         }
-        !self.term.is_cancelled() && !self.tenure.has_lapsed()
     }
 
     pub async fn execute(&self, plan: &Plan) -> Execution {
@@ -309,9 +314,7 @@ impl Executor {
     }
 
     async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
-        if let Some(rate) = &self.rate {
-            self.term.run_until_cancelled(rate.turn()).await;
-        }
+        self.throttle().await;
         let share = self.share(op.target.namespace.as_deref().unwrap_or_default());
         let _slot = tokio::select! { biased; own = share.acquire() => own, shared = self.slots.acquire() => shared };
         if self.term.is_cancelled() {

@@ -109,18 +109,11 @@ impl Collector {
 
     /// Starts and stops watches according to a discovery result.
     pub fn follow(self: &Arc<Self>, discovered: Discovered, token: &CancellationToken) {
-        let collectable: Vec<_> = discovered
-            .kinds
-            .iter()
-            .filter(|(name, served)| served.can(&["list", "watch", "delete"]) && !IGNORED.contains(&name.as_str()))
-            .filter(|(_, served)| {
-                !self
-                    .shared
-                    .lock()
-                    .iter()
-                    .any(|kind| (&kind.group, &kind.plural) == (&served.kind.group, &served.kind.plural))
-            })
-            .collect();
+        let is_shared =
+            |kind: &Kind| self.shared.lock().iter().any(|it| it.group == kind.group && it.plural == kind.plural);
+        let collectable = Vec::from_iter(discovered.kinds.iter().filter(|(name, served)| {
+            served.can(&["list", "watch", "delete"]) && !IGNORED.contains(&name.as_str()) && !is_shared(&served.kind)
+        }));
         let mut watched = self.watched.lock();
         watched.retain(|name, _| collectable.iter().any(|(served, _)| *served == name));
         for (name, served) in collectable {
@@ -383,6 +376,15 @@ mod tests {
         collector.follow(Discovered { kinds, ..Discovered::default() }, &CancellationToken::new());
         assert!(tokio::time::timeout(INITIAL_SYNC_TIMEOUT / 2, collector.clone().synced()).await.is_err());
         assert!(tokio::time::timeout(INITIAL_SYNC_TIMEOUT * 2, collector.synced()).await.is_ok());
+    }
+
+    #[test]
+    fn the_owners_of_a_terminating_object_are_not_looked_up() {
+        let owners = json!([{"apiVersion": "no.io/v1", "kind": "X", "name": "o", "uid": "o"}]);
+        let meta = serde_json::from_value(json!({"uid": "d", "ownerReferences": owners})).expect("metadata");
+        let owned = Node::new(&Kind::of::<Pod>(), &meta);
+        assert_eq!(unverified_owners(&Graph::default(), &owned), [(owned.owners[0].clone(), OwnerState::Unknown)]);
+        assert!(unverified_owners(&Graph::default(), &Node { deleting: true, ..owned }).is_empty());
     }
 
     #[tokio::test]

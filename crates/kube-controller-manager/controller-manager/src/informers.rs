@@ -74,8 +74,7 @@ const POD_FIELDS: Fields = {
 
 /// The trait bounds of a cached kind.
 pub trait Object:
-    k8s_openapi::Resource
-    + k8s_openapi::Metadata<Ty = ObjectMeta>
+    k8s_openapi::Metadata<Ty = ObjectMeta>
     + Resource<DynamicType = ()>
     + Clone
     + DeserializeOwned
@@ -87,8 +86,7 @@ pub trait Object:
 }
 
 impl<K> Object for K where
-    K: k8s_openapi::Resource
-        + k8s_openapi::Metadata<Ty = ObjectMeta>
+    K: k8s_openapi::Metadata<Ty = ObjectMeta>
         + Resource<DynamicType = ()>
         + Clone
         + DeserializeOwned

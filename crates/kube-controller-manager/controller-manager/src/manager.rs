@@ -219,11 +219,12 @@ impl Standby<'_> {
         }
     }
 
-    fn add_row(&mut self, row: &Row, Built { work, workers, controller }: Built) {
-        let reads_secrets = controller.reads_secrets();
+    fn add_row(&mut self, row: &Row, built: Built) {
+        let Built { work, workers, controller, reads_secrets, skips } = built;
         let runner = Runner {
             name: row.name,
             controller,
+            skips,
             executor: self.executor(row.component, row.account),
             caches: self.caches.clone(),
             expectations: Expectations::default(),

@@ -11,6 +11,7 @@ use client::{Change, Key, Queue};
 use controllers::meta::Meta;
 use controllers::metrics::{Metric, Sample};
 use controllers::plan::Op;
+use controllers::selector::Labels;
 use controllers::{Failure, Plan};
 use daemon::CancellationToken;
 use futures::future::BoxFuture;
@@ -26,7 +27,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::executor::{Error, Executor};
 use crate::expectations::Expectations;
-use crate::informers::{Caches, Feed, Object};
+use crate::informers::{Cache, Caches, Feed, Object};
 use crate::repeated_updates::RepeatedUpdates;
 use crate::samples::Samples;
 
@@ -61,18 +62,8 @@ pub trait Controller: Send + Sync + 'static {
         false
     }
 
-    /// Whether plans read a Secret cache. Other controllers start without those, which one undecryptable Secret keeps empty.
-    fn reads_secrets(&self) -> bool {
-        false
-    }
-
     /// Called after a plan was executed, with whether all its writes succeeded.
     fn executed(&self, _key: &Key, _is_done: bool) {}
-
-    /// Returns the counter of syncs that are skipped because a cache is stale.
-    fn skips(&self) -> Option<&'static Metric> {
-        None
-    }
 
     /// Returns the metric samples for an executed plan. `code` is 200, or the HTTP status of its failure.
     fn samples(&self, _key: &Key, _plan: &Plan, _code: u16, _took: Duration) -> Vec<Sample> {
@@ -227,6 +218,16 @@ impl Work {
         feed.on_change(move |change| work.add(Key::of(change.object().as_ref())));
     }
 
+    /// Queues a changed object if `is_relevant` is true for it.
+    pub fn on_self_if<K: Object>(&self, feed: &mut Feed<K>, is_relevant: fn(&K) -> bool) {
+        let work = self.clone();
+        feed.on_change(move |change| {
+            if is_relevant(change.object()) {
+                work.add(Key::of(change.object().as_ref()));
+            }
+        });
+    }
+
     /// Queues the controller, of kind `O`, of a changed object. If the controller changed, queues the old one too.
     pub fn on_owned<O: Object, K: Object>(&self, feed: &mut Feed<K>) {
         let work = self.clone();
@@ -261,6 +262,18 @@ impl Work {
     }
 }
 
+/// Returns the function for [`Work::on_orphan`] that finds the `owners` whose selector matches an orphan's labels.
+pub fn adopters<O: Object, K: Object>(
+    owners: &Cache<O>,
+    selects: fn(&O, Option<&Labels>) -> bool,
+) -> impl Fn(&K) -> Vec<Key> + use<O, K> {
+    let owners = owners.clone();
+    move |orphan| {
+        let (all, labels) = (owners.list_in(orphan.namespace()), Meta::meta(orphan).labels.as_ref());
+        all.iter().filter(|owner| selects(owner, labels)).map(|owner| Key::of(owner.as_ref())).collect()
+    }
+}
+
 /// Lists objects from the API server, and returns whether `uses` is false for all. For [`Controller::confirm`].
 pub async fn is_unused<K: Object>(all: Api<K>, mut uses: impl FnMut(&K) -> bool) -> bool {
     let mut page = ListParams::default().limit(500);
@@ -287,6 +300,7 @@ pub fn owner_key<O: Object, K: Object>(object: &K) -> Option<Key> {
 pub struct Runner {
     pub name: &'static str,
     pub controller: Arc<dyn Controller>,
+    pub skips: Option<&'static Metric>,
     pub executor: Executor,
     pub caches: Caches,
     pub expectations: Expectations,
@@ -342,7 +356,7 @@ impl Runner {
     }
 
     fn count_skip(&self, key: &Key) {
-        if let Some(skips) = self.controller.skips()
+        if let Some(skips) = self.skips
             && let Some(kind) = self.expectations.awaited(key)
         {
             self.samples.take(&skips.of(1).with("group", &kind.group).with("resource", &kind.plural));

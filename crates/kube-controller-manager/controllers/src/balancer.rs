@@ -14,11 +14,11 @@ use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use ring::digest;
 
+use crate::endpoint_slice::SERVICE_NAME;
 use crate::meta::Meta;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// Addresses as in MetalLB's pools: `192.168.9.0/28`, `192.168.9.1-192.168.9.5` or a single one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +90,11 @@ pub fn is_waiting(service: &Service) -> bool {
     };
     requested_ip(service).is_some_and(|asked| !shown.contains(&asked))
         || shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
+}
+
+fn has_ingress(service: &Service) -> bool {
+    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    ingress.is_some_and(|ingress| !ingress.is_empty())
 }
 
 fn has_class(service: &Service) -> bool {

@@ -30,13 +30,10 @@ fn expiration(secret: &Secret) -> Option<Timestamp> {
 
 /// Deletes a token that has expired.
 pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
     match expiration(secret) {
-        Some(end) if end > now => plan.requeue_at(end, now),
-        Some(_) if !secret.deleting() => plan.push(Op::delete_unchanged(secret)),
-        _ => {}
+        Some(end) if end > now || !secret.deleting() => Plan::when_due(end, now, || Op::delete_unchanged(secret)),
+        _ => Plan::default(),
     }
-    plan
 }
 
 /// Signs the kubeconfig in `cluster-info` with every valid signing token, and removes all other signatures.

@@ -90,6 +90,19 @@ fn condition<'c>(of: &'c CertificateSigningRequest, kind: &str) -> Option<&'c Ce
     all.find(|condition| condition.type_ == kind)
 }
 
+fn add_condition(request: &mut CertificateSigningRequest, type_: &str, reason: &str, message: String, now: Timestamp) {
+    request.status.get_or_insert_default().conditions.get_or_insert_default().push(
+        CertificateSigningRequestCondition {
+            type_: type_.to_owned(),
+            status: "True".to_owned(),
+            reason: Some(reason.to_owned()),
+            message: Some(message),
+            last_update_time: Some(time(now)),
+            last_transition_time: Some(time(now)),
+        },
+    );
+}
+
 fn is_issued(request: &CertificateSigningRequest) -> bool {
     request.status.as_ref().and_then(|status| status.certificate.as_ref()).is_some_and(|made| !made.0.is_empty())
 }
@@ -112,14 +125,8 @@ pub fn approve(request: &CertificateSigningRequest, signer: &dyn Signer, now: Ti
     let (whose, permissions) =
         if own { ("self ", &["selfnodeclient", "nodeclient"][..]) } else { ("", &["nodeclient"][..]) };
     let mut done = request.clone();
-    done.status.get_or_insert_default().conditions.get_or_insert_default().push(CertificateSigningRequestCondition {
-        type_: "Approved".to_owned(),
-        status: "True".to_owned(),
-        reason: Some("AutoApproved".to_owned()),
-        message: Some(format!("Auto approving {whose}kubelet client certificate after SubjectAccessReview.")),
-        last_update_time: Some(time(now)),
-        last_transition_time: Some(time(now)),
-    });
+    let message = format!("Auto approving {whose}kubelet client certificate after SubjectAccessReview.");
+    add_condition(&mut done, "Approved", "AutoApproved", message, now);
     let asked = permissions.iter().map(|permission| may_create(&request.spec, permission)).collect();
     plan.push(Op::update_sub(&done, "approval").guarded(Guard::Permitted(asked)));
     plan
@@ -152,17 +159,10 @@ pub fn sign(request: &CertificateSigningRequest, signer: &dyn Signer, now: Times
         return plan;
     };
     let mut done = request.clone();
-    let status = done.status.get_or_insert_default();
+
     match certificate(&request.spec, *rule, signer) {
-        Ok(pem) => status.certificate = Some(ByteString(pem.into_bytes())),
-        Err(why) => status.conditions.get_or_insert_default().push(CertificateSigningRequestCondition {
-            type_: "Failed".to_owned(),
-            status: "True".to_owned(),
-            reason: Some("SignerValidationFailure".to_owned()),
-            message: Some(why),
-            last_update_time: Some(time(now)),
-            last_transition_time: Some(time(now)),
-        }),
+        Ok(pem) => done.status.get_or_insert_default().certificate = Some(ByteString(pem.into_bytes())),
+        Err(why) => add_condition(&mut done, "Failed", "SignerValidationFailure", why, now),
     }
     plan.push(Op::update_status(&done));
     plan
@@ -188,7 +188,6 @@ fn expiry(request: &CertificateSigningRequest) -> Option<Timestamp> {
 /// Deletes a CSR an hour after it was issued, denied or failed, after a day if it is pending, or when its certificate
 /// expires.
 pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
     let since = |condition: &CertificateSigningRequestCondition| condition.last_update_time.as_ref().map(|at| at.0);
     let decided = ["Approved", "Denied", "Failed"].into_iter().filter_map(|kind| condition(request, kind)).next_back();
     let due = match decided {
@@ -200,13 +199,7 @@ pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
         None => request.created() + KEPT_PENDING,
     };
     let due = expiry(request).map_or(due, |end| end.min(due));
-    if request.deleting() {
-    } else if due > now {
-        plan.requeue_at(due, now);
-    } else {
-        plan.push(Op::delete(request));
-    }
-    plan
+    if request.deleting() { Plan::default() } else { Plan::when_due(due, now, || Op::delete(request)) }
 }
 
 #[cfg(test)]

@@ -3,11 +3,9 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{Metadata, Resource};
 use serde_json::json;
 
-use crate::meta::{Meta, controller_reference};
+use crate::meta::{Meta, Object, controller_reference};
 use crate::plan::{Guard, Op, PatchType, Target};
 use crate::pods::TRACKING_FINALIZER;
 use crate::selector::Labels;
@@ -20,11 +18,11 @@ pub struct Claim<T> {
 
 /// Claims `candidates` for `owner`. Objects being adopted already count, so that a controller never creates a
 /// replacement for something it is about to own.
-pub fn claim<O, T>(owner: &O, candidates: &[Arc<T>], matches: impl Fn(Option<&Labels>) -> bool) -> Claim<T>
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-    T: Resource + Metadata<Ty = ObjectMeta>,
-{
+pub fn claim<O: Object, T: Object>(
+    owner: &O,
+    candidates: &[Arc<T>],
+    matches: impl Fn(Option<&Labels>) -> bool,
+) -> Claim<T> {
     let mut found = Claim { mine: Vec::new(), ops: Vec::new() };
     for candidate in candidates {
         let matching = matches(candidate.meta().labels.as_ref());
@@ -43,11 +41,7 @@ where
     found
 }
 
-fn adopt<O, T>(owner: &O, object: &T) -> Op
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-    T: Resource + Metadata<Ty = ObjectMeta>,
-{
+fn adopt<O: Object, T: Object>(owner: &O, object: &T) -> Op {
     let mut patch = json!({"metadata": {"uid": object.meta().uid, "ownerReferences": [controller_reference(owner)]}});
     if O::KIND == "Job" {
         // With a stale cache, a repeated adoption would add the finalizer again, and the pod would be counted twice.
@@ -58,11 +52,7 @@ where
         .guarded(Guard::Alive { target: Target::of(owner), uid: owner.uid().to_owned() })
 }
 
-fn release<O, T>(owner: &O, object: &T) -> Op
-where
-    O: Metadata<Ty = ObjectMeta>,
-    T: Resource + Metadata<Ty = ObjectMeta>,
-{
+fn release<O: Object, T: Object>(owner: &O, object: &T) -> Op {
     let mut patch = json!({"metadata": {
         "uid": object.meta().uid,
         "ownerReferences": [{"$patch": "delete", "uid": owner.uid()}],

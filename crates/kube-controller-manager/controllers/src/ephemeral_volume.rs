@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{EPHEMERAL_CLAIMS, EPHEMERAL_ERRORS};
 use crate::plan::{Op, Plan, reference, warning};
+use crate::pods;
 
 /// The retry interval while a PVC of another owner has the name. Its deletion does not requeue the pod.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
@@ -19,8 +20,7 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
     if pod.deleting() {
         return plan;
     }
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    for volume in volumes.filter(|volume| volume.ephemeral.is_some()) {
+    for volume in pods::volumes(pod).filter(|volume| volume.ephemeral.is_some()) {
         let Some(name) = claim_of(pod, volume) else { continue };
         let failed =
             |why| warning(&reference(pod), "FailedBinding", format!("ephemeral volume {}: {why}", volume.name));

@@ -86,14 +86,6 @@ impl Graph {
         self.nodes.get(uid).map(Box::as_ref)
     }
 
-    pub fn len(&self) -> usize {
-        self.nodes.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.nodes.is_empty()
-    }
-
     fn dependents(&self, uid: &str) -> impl Iterator<Item = &Node> {
         self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.node(uid))
     }
@@ -176,13 +168,6 @@ impl Graph {
         }
     }
 
-    /// Returns the owners to read before planning. A terminating object needs none, so a failing lookup cannot block
-    /// it.
-    pub fn unknown_owners(&self, node: &Node) -> Vec<OwnerReference> {
-        let is_unknown = |owner: &&OwnerReference| self.owner_state(node, owner) == OwnerState::Unknown;
-        if node.deleting { Vec::new() } else { node.owners.iter().filter(is_unknown).cloned().collect() }
-    }
-
     /// Plans one object, and returns the dependents to queue. `state` must use live reads for the owners that the graph
     /// does not know.
     pub fn plan(&self, uid: &str, state: &dyn Fn(&OwnerReference) -> OwnerState) -> (Plan, Vec<Uid>) {
@@ -214,14 +199,9 @@ impl Graph {
         let blocks = |dependent: &&Node| {
             dependent.owners.iter().any(|owner| owner.uid == node.uid && owner.block_owner_deletion == Some(true))
         };
-        if self.dependents(&node.uid).any(|dependent| blocks(&dependent)) {
-            return self
-                .dependents(&node.uid)
-                .filter(|dependent| !dependent.deleting)
-                .map(|dependent| dependent.uid.clone())
-                .collect();
+        if !self.dependents(&node.uid).any(|dependent| blocks(&dependent)) {
+            plan.push(drop_finalizer(node, FOREGROUND));
         }
-        plan.push(drop_finalizer(node, FOREGROUND));
         self.dependents(&node.uid).filter(|dependent| !dependent.deleting).map(|node| node.uid.clone()).collect()
     }
 
@@ -265,10 +245,6 @@ impl Graph {
     }
 }
 
-fn op(node: &Node, verb: Verb) -> Op {
-    Op::new(node.target.clone(), verb)
-}
-
 fn delete(node: &Node, resource_version: Option<String>, propagation: Propagation) -> Op {
     let verb = Verb::Delete {
         uid: Some(node.uid.clone()),
@@ -276,7 +252,7 @@ fn delete(node: &Node, resource_version: Option<String>, propagation: Propagatio
         propagation: Some(propagation),
         grace_period_seconds: None,
     };
-    op(node, verb)
+    Op::new(node.target.clone(), verb)
 }
 
 /// Custom resources do not support strategic merge patches, so lists are replaced whole, with a resourceVersion
@@ -285,7 +261,7 @@ fn merge(node: &Node, mut metadata: Value) -> Op {
     metadata["uid"] = json!(node.uid);
     metadata["resourceVersion"] = json!(node.resource_version);
     let verb = Verb::Patch { patch: json!({"metadata": metadata}), kind: PatchType::Merge, subresource: None };
-    op(node, verb)
+    Op::new(node.target.clone(), verb)
 }
 
 fn drop_owners(node: &Node, gone: &[&str]) -> Op {
@@ -375,13 +351,6 @@ mod tests {
         );
         let _ = ["d", "c"].map(|uid| graph.mark_deleted(uid));
         assert!(graph.deleted.is_empty());
-    }
-
-    #[test]
-    fn the_owners_of_what_is_being_deleted_are_not_looked_for() {
-        let owned = node("d", None, json!([{"apiVersion": "no.io/v1", "kind": "X", "name": "o", "uid": "o"}]));
-        assert_eq!(Graph::default().unknown_owners(&owned), owned.owners);
-        assert!(Graph::default().unknown_owners(&Node { deleting: true, ..owned }).is_empty());
     }
 
     #[test]

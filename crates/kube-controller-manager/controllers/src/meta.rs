@@ -1,8 +1,13 @@
 //! Helpers for object metadata, owner references, timestamps and percentages.
 
+use k8s_openapi::Metadata;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use k8s_openapi::{Metadata, Resource};
+
+/// A Kubernetes API type with standard object metadata.
+pub trait Object: Metadata<Ty = ObjectMeta> {}
+
+impl<K: Metadata<Ty = ObjectMeta>> Object for K {}
 
 /// Read access that treats absent and empty alike, as the API does.
 pub trait Meta {
@@ -61,7 +66,7 @@ impl<K: Metadata<Ty = ObjectMeta>> Meta for K {
 }
 
 /// The owner reference a controller puts on what it creates.
-pub fn controller_reference<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
+pub fn controller_reference<K: Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::API_VERSION.to_owned(),
         kind: K::KIND.to_owned(),
@@ -75,11 +80,6 @@ pub fn controller_reference<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) 
 /// Truncates `now` to whole seconds, the API's resolution.
 pub fn time(now: jiff::Timestamp) -> Time {
     Time(jiff::Timestamp::from_second(now.as_second()).expect("a valid timestamp without its fraction is valid"))
-}
-
-/// Seconds from `since` until `now`; negative when `since` lies ahead.
-pub fn seconds_since(since: jiff::Timestamp, now: jiff::Timestamp) -> f64 {
-    now.duration_since(since).as_secs_f64()
 }
 
 pub fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {

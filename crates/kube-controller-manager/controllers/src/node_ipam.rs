@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::meta::Meta;
 use crate::metrics::NODE_NETWORKS;
-use crate::plan::{EventType, Op, PatchType, Plan, Target, normal, reference};
+use crate::plan::{Op, PatchType, Plan, Target, normal, reference};
 
 /// One cluster CIDR, and the mask size of the node CIDRs in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         let shares: Option<Vec<IpNet>> = observed.pools.iter().map(|pool| pool.free(&taken)).collect();
         let Some(shares) = shares else {
             let message = format!("Node {name} status is now: CIDRNotAvailable");
-            plan.event(reference(observed.node), EventType::Normal, "CIDRNotAvailable", message);
+            plan.events.push(normal(&reference(observed.node), "CIDRNotAvailable", message));
             return plan;
         };
         reserved.insert(uid.to_owned(), shares);

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::eviction_rate::{EvictionPermit, Zone};
 use crate::meta::{Meta, time};
 use crate::metrics::NODE_EVICTIONS;
-use crate::plan::{EventType, Op, PatchType, Plan, Target, normal, reference, warning};
+use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -39,7 +39,7 @@ pub struct Config {
 impl Config {
     /// Returns how long this node may go without a heartbeat.
     pub fn grace_of(&self, node: &Node) -> Duration {
-        let has_reported = find(node, "Ready").is_some_and(|ready| ready.last_heartbeat_time.is_some());
+        let has_reported = ready_condition(node).is_some_and(|ready| ready.last_heartbeat_time.is_some());
         if has_reported { self.grace } else { self.startup_grace }
     }
 }
@@ -90,7 +90,7 @@ pub fn plan(
         write_taints(observed, &node, now, &mut plan);
     }
     // A kubelet that reports Ready=False is running, and updates its pods' readiness itself.
-    if find(&node, "Ready").is_some_and(|ready| ready.status == "Unknown") {
+    if ready_condition(&node).is_some_and(|ready| ready.status == "Unknown") {
         let first = plan.ops.len();
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod) && !pods::is_terminal(pod)) {
             mark_not_ready(pod, now, &mut plan);
@@ -115,7 +115,7 @@ fn record_heartbeat(
     plan: &mut Plan,
     now: Timestamp,
 ) -> Timestamp {
-    let reported = find(observed.node, "Ready").and_then(|ready| ready.last_heartbeat_time.as_ref()).map(|at| at.0);
+    let reported = ready_condition(observed.node).and_then(|ready| ready.last_heartbeat_time.as_ref()).map(|at| at.0);
     let renewed = observed.lease.and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref()).map(|at| at.0);
     let timestamps = (reported, renewed);
     match heartbeat {
@@ -124,7 +124,7 @@ fn record_heartbeat(
             if known.is_none() {
                 let name = observed.node.name();
                 let message = format!("Node {name} event: Registered Node {name} in Controller");
-                plan.event(reference(observed.node), EventType::Normal, "RegisteredNode", message);
+                plan.events.push(normal(&reference(observed.node), "RegisteredNode", message));
             }
             *known = Some(Heartbeat { timestamps, seen: now });
             now
@@ -136,12 +136,12 @@ fn find<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     node.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind)
 }
 
-fn ready_status(node: &Node) -> &str {
-    find(node, "Ready").map_or("Unknown", |condition| condition.status.as_str())
+pub fn ready_condition(node: &Node) -> Option<&NodeCondition> {
+    find(node, "Ready")
 }
 
 pub fn is_ready(node: &Node) -> bool {
-    ready_status(node) == "True"
+    ready_condition(node).is_some_and(|ready| ready.status == "True")
 }
 
 /// Returns the index keys under which a node is counted for zone health, or none if it has the `exclude-disruption`
@@ -162,7 +162,7 @@ pub fn zone_counts(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
 /// Whether the node waits for its NoExecute taint. A node that has never reported gets none, and must not use up the
 /// rate limit.
 pub fn needs_eviction_permit(node: &Node) -> bool {
-    find(node, "Ready").is_some_and(|ready| ready.status != "True") && !has_eviction_taint(node)
+    ready_condition(node).is_some_and(|ready| ready.status != "True") && !has_eviction_taint(node)
 }
 
 /// Whether the node already has the not-ready or unreachable NoExecute taint.
@@ -256,7 +256,7 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
         observed.node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).cloned().collect();
     let matches = |taint: &Taint, (key, effect): (&str, &str)| taint.key == key && taint.effect == effect;
     // A kubelet that never reported keeps the taints it registered with.
-    let stays = |taint: &Taint| !is_ours(taint) || (find(node, "Ready").is_none() && taint.key != UNSCHEDULABLE);
+    let stays = |taint: &Taint| !is_ours(taint) || (ready_condition(node).is_none() && taint.key != UNSCHEDULABLE);
     let mut taints: Vec<Taint> = current
         .iter()
         .filter(|taint| stays(taint) || wanted.iter().any(|wanted| matches(taint, *wanted)))

@@ -29,15 +29,11 @@ pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
 
 /// An empty term matches nothing.
 fn term_matches(term: &NodeSelectorTerm, node: &Node) -> bool {
-    let expressions = term.match_expressions.iter().flatten();
-    let fields = term.match_fields.iter().flatten();
-    if expressions.clone().next().is_none() && fields.clone().next().is_none() {
-        return false;
-    }
-    expressions.clone().all(|requirement| satisfied(requirement, node.label(&requirement.key)))
-        && fields
-            .clone()
-            .all(|requirement| requirement.key == "metadata.name" && satisfied(requirement, Some(node.name())))
+    let [expressions, fields] =
+        [&term.match_expressions, &term.match_fields].map(|all| all.as_deref().unwrap_or_default());
+    (!expressions.is_empty() || !fields.is_empty())
+        && expressions.iter().all(|expression| satisfied(expression, node.label(&expression.key)))
+        && fields.iter().all(|field| field.key == "metadata.name" && satisfied(field, Some(node.name())))
 }
 
 fn satisfied(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {

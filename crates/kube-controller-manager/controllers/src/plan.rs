@@ -9,13 +9,14 @@ use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
+use k8s_openapi::Resource;
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewSpec;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{Metadata, Resource};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::meta::Object;
 use crate::metrics::Sample;
 
 /// The group, version, kind and plural name of a resource.
@@ -53,7 +54,11 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn of<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn named<K: Resource>(namespace: Option<&str>, name: &str) -> Self {
+        Self { kind: Kind::of::<K>(), namespace: namespace.map(str::to_owned), name: name.to_owned() }
+    }
+
+    pub fn of<K: Object>(object: &K) -> Self {
         let meta = object.metadata();
         Self { kind: Kind::of::<K>(), namespace: meta.namespace.clone(), name: meta.name.clone().unwrap_or_default() }
     }
@@ -118,7 +123,7 @@ pub enum Guard {
 }
 
 impl Guard {
-    pub fn unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn unchanged<K: Object>(object: &K) -> Self {
         Self::Unchanged {
             target: Target::of(object),
             version: object.metadata().resource_version.clone().unwrap_or_default(),
@@ -127,10 +132,7 @@ impl Guard {
 
     /// Requires that no cluster-scoped object of this name exists.
     pub fn no<K: Resource>(name: &str) -> Self {
-        Self::Absent {
-            target: Target { kind: Kind::of::<K>(), namespace: None, name: name.to_owned() },
-            uid: String::new(),
-        }
+        Self::Absent { target: Target::named::<K>(None, name), uid: String::new() }
     }
 }
 
@@ -184,12 +186,11 @@ pub struct Op {
 
 impl Op {
     pub(crate) fn new(target: Target, verb: Verb) -> Self {
-        let (events, samples) = (OpEvents::default(), Vec::new());
         Self {
             target,
             verb,
-            events,
-            samples,
+            events: OpEvents::default(),
+            samples: Vec::new(),
             failure_samples: Vec::new(),
             guard: None,
             exists_is_ok: false,
@@ -202,19 +203,19 @@ impl Op {
         }
     }
 
-    pub fn create<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
+    pub fn create<K: Object + Serialize>(object: &K) -> Self {
         Self::new(Target::of(object), Verb::Create(to_value(object)))
     }
 
-    pub fn update<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
+    pub fn update<K: Object + Serialize>(object: &K) -> Self {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: None })
     }
 
-    pub fn update_status<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
+    pub fn update_status<K: Object + Serialize>(object: &K) -> Self {
         Self::update_sub(object, "status")
     }
 
-    pub fn update_sub<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K, sub: &'static str) -> Self {
+    pub fn update_sub<K: Object + Serialize>(object: &K, sub: &'static str) -> Self {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: Some(sub) })
     }
 
@@ -226,7 +227,7 @@ impl Op {
         Self::new(target, Verb::Patch { patch, kind, subresource: Some("status") })
     }
 
-    pub fn delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn delete<K: Object>(object: &K) -> Self {
         let uid = object.metadata().uid.clone();
         Self::new(
             Target::of(object),
@@ -235,7 +236,7 @@ impl Op {
     }
 
     /// Deletes with a resourceVersion precondition, for objects that a user may just have edited in order to keep them.
-    pub fn delete_unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn delete_unchanged<K: Object>(object: &K) -> Self {
         let mut op = Self::delete(object);
         if let Verb::Delete { resource_version, .. } = &mut op.verb {
             resource_version.clone_from(&object.metadata().resource_version);
@@ -331,7 +332,7 @@ impl Op {
     }
 
     /// Replaces the finalizers, with UID and resourceVersion preconditions.
-    pub fn set_finalizers<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, finalizers: &[String]) -> Self {
+    pub fn set_finalizers<K: Object>(object: &K, finalizers: &[String]) -> Self {
         let meta = object.metadata();
         let patch = json!({"metadata": {
             "uid": meta.uid, "resourceVersion": meta.resource_version, "finalizers": finalizers,
@@ -368,7 +369,24 @@ pub struct Plan {
     pub requeue_after: Option<Duration>,
 }
 
+impl From<Op> for Plan {
+    fn from(op: Op) -> Self {
+        Self { ops: vec![op], ..Self::default() }
+    }
+}
+
 impl Plan {
+    /// A plan that makes the write if it is `due`, and otherwise requests a sync for that time.
+    pub fn when_due(due: jiff::Timestamp, now: jiff::Timestamp, op: impl FnOnce() -> Op) -> Self {
+        let mut plan = Self::default();
+        if due > now {
+            plan.requeue_at(due, now)
+        } else {
+            plan.push(op())
+        }
+        plan
+    }
+
     pub fn push(&mut self, op: Op) {
         self.ops.push(op);
     }
@@ -397,14 +415,10 @@ impl Plan {
     pub fn requeue_at(&mut self, at: jiff::Timestamp, now: jiff::Timestamp) {
         self.requeue(Duration::try_from(at.duration_since(now)).unwrap_or_default());
     }
-
-    pub fn event(&mut self, regarding: ObjectReference, kind: EventType, reason: &'static str, message: String) {
-        self.events.push(Event { regarding, kind, reason: reason.into(), message });
-    }
 }
 
 /// Returns a reference to the object, for use in Events.
-pub fn reference<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> ObjectReference {
+pub fn reference<K: Object>(object: &K) -> ObjectReference {
     let meta = object.metadata();
     ObjectReference {
         api_version: Some(K::API_VERSION.to_owned()),

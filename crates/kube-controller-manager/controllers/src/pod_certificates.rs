@@ -38,17 +38,10 @@ pub fn publish(pem: &str, bundles: &[Arc<ClusterTrustBundle>]) -> Plan {
 
 /// Deletes a request 15 minutes after its creation. The kubelet has its own copy of the certificate.
 pub fn clean(request: &PodCertificateRequest, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
-    let Some(created) = request.metadata.creation_timestamp.as_ref().filter(|_| !request.deleting()) else {
-        return plan;
-    };
-    let due = after_seconds(created.0, REQUEST_SECONDS);
-    if now < due {
-        plan.requeue_at(due, now);
-    } else {
-        plan.push(Op::delete(request));
+    match request.metadata.creation_timestamp.as_ref().filter(|_| !request.deleting()) {
+        Some(created) => Plan::when_due(after_seconds(created.0, REQUEST_SECONDS), now, || Op::delete(request)),
+        None => Plan::default(),
     }
-    plan
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::meta::{Meta, time};
 use crate::metrics::{FORCED_DELETION_ERRORS, FORCED_DELETIONS};
+use crate::node_lifecycle::is_ready;
 use crate::plan::{Guard, Op, PatchType, Plan, Target};
 use crate::pods;
 
@@ -64,14 +65,8 @@ fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
 }
 
 pub fn is_out_of_service(node: &Node) -> bool {
-    let ready = node
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten())
-        .any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    let tainted =
-        node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
-    !ready && tainted
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    !is_ready(node) && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp) -> impl Iterator<Item = Op> {

@@ -3,14 +3,12 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use k8s_openapi::Metadata;
-use k8s_openapi::Resource;
-use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodTemplateSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::meta::{Meta, after_seconds, controller_reference, seconds_since};
-use crate::plan::{Op, PatchType, Plan, Target};
+use crate::meta::{Meta, Object, after_seconds, controller_reference};
+use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
 
 /// The finalizer that keeps a pod until its Job has counted it.
 pub const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
@@ -72,6 +70,10 @@ pub fn node_name(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
+pub fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
+}
+
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind)
 }
@@ -130,17 +132,14 @@ pub fn restarts(pod: &Pod) -> (i32, i32) {
 }
 
 /// Builds a pod from a template, with `owner` as its controller.
-pub fn from_template<O>(template: &PodTemplateSpec, owner: &O) -> Pod
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-{
+pub fn from_template<O: Object>(template: &PodTemplateSpec, owner: &O) -> Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     Pod {
         metadata: ObjectMeta {
             labels: meta.labels,
             annotations: meta.annotations,
             finalizers: meta.finalizers,
-            generate_name: Some(generate_name(owner.name())),
+            generate_name: Some(format!("{}-", owner.name())),
             namespace: owner.meta().namespace.clone(),
             owner_references: Some(vec![controller_reference(owner)]),
             ..ObjectMeta::default()
@@ -150,8 +149,18 @@ where
     }
 }
 
-fn generate_name(owner: &str) -> String {
-    format!("{owner}-")
+/// Returns the write that creates a pod, with upstream's Events for its `owner`.
+pub fn create(pod: &Pod, owner: &impl Object) -> Op {
+    Op::create(pod)
+        .on_success(normal(&reference(owner), "SuccessfulCreate", "Created pod: {name}"))
+        .on_failure(warning(&reference(owner), "FailedCreate", "Error creating: {error}"))
+}
+
+/// Returns the write that deletes a pod, with upstream's Events for its `owner`.
+pub fn delete(pod: &Pod, owner: &impl Object) -> Op {
+    Op::delete(pod)
+        .on_success(normal(&reference(owner), "SuccessfulDelete", "Deleted pod: {name}"))
+        .on_failure(warning(&reference(owner), "FailedDelete", "Error deleting: {error}"))
 }
 
 /// Sorts the pods to delete first: unscheduled before scheduled, Pending before Unknown before Running, unready before
@@ -188,7 +197,7 @@ fn deletion_cost(pod: &Pod) -> i32 {
 /// Ages on a logarithmic scale, so that scaling down does not always hit the very newest pod.
 fn age_bucket(since: Option<jiff::Timestamp>, now: jiff::Timestamp) -> i64 {
     let Some(since) = since else { return -1 };
-    let seconds = seconds_since(since, now).max(0.0);
+    let seconds = now.duration_since(since).as_secs_f64().max(0.0);
     if seconds < 1.0 { 0 } else { seconds.log2() as i64 + 1 }
 }
 

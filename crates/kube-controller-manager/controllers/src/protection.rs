@@ -5,13 +5,11 @@ use std::sync::Arc;
 use api::volumes::claim_of;
 use api::workloads::PodGroup;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{Metadata, Resource};
 use serde::Serialize;
 
-use crate::meta::{Meta, after_seconds};
+use crate::meta::{Meta, Object, after_seconds};
 use crate::plan::{Op, Plan};
 use crate::pods;
 
@@ -53,37 +51,31 @@ pub fn group_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_deref()
 }
 
-fn held<K>(object: &K, finalizer: &str, used: impl FnOnce() -> bool, now: Timestamp) -> Plan
-where
-    K: Resource + Metadata<Ty = ObjectMeta> + Clone + Serialize,
-{
-    let mut plan = Plan::default();
-    let held = object.has_finalizer(finalizer);
+fn held<K: Object + Clone + Serialize>(
+    object: &K,
+    finalizer: &str,
+    used: impl FnOnce() -> bool,
+    now: Timestamp,
+) -> Plan {
+    let has_finalizer = object.has_finalizer(finalizer);
     let mut changed = object.clone();
     let finalizers = changed.metadata_mut().finalizers.get_or_insert_default();
     match &object.meta().deletion_timestamp {
-        None if !held => finalizers.push(finalizer.to_owned()),
-        Some(deleted) if held && !used() => {
-            let due = after_seconds(deleted.0, GRACE.as_secs());
-            if due > now {
-                plan.requeue_at(due, now);
-                return plan;
-            }
-            finalizers.retain(|name| name != finalizer);
+        None if !has_finalizer => {
+            finalizers.push(finalizer.to_owned());
+            Op::update(&changed).into()
         }
-        _ => return plan,
+        Some(deleted) if has_finalizer && !used() => {
+            finalizers.retain(|name| name != finalizer);
+            Plan::when_due(after_seconds(deleted.0, GRACE.as_secs()), now, || Op::update(&changed))
+        }
+        _ => Plan::default(),
     }
-    plan.push(Op::update(&changed));
-    plan
 }
 
 /// Returns the names of a pod's PVCs.
 pub fn claims(pod: &Pod) -> impl Iterator<Item = String> {
-    volumes(pod).filter_map(|volume| claim_of(pod, volume))
-}
-
-fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
-    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
+    pods::volumes(pod).filter_map(|volume| claim_of(pod, volume))
 }
 
 pub fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
@@ -95,7 +87,7 @@ pub fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let ended = pod.deleting() && pod.meta().deletion_grace_period_seconds == Some(0);
     // An ephemeral PVC left by an earlier pod of the same name must be deleted before this pod can get its own.
     let is_own = claim.controlled_by(pod.uid());
-    let mut held = volumes(pod).filter(|volume| volume.ephemeral.is_none() || (is_own && !ended));
+    let mut held = pods::volumes(pod).filter(|volume| volume.ephemeral.is_none() || (is_own && !ended));
     held.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
 }
 

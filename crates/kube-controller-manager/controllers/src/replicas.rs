@@ -4,13 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{Metadata, Resource};
 use serde::Serialize;
 
-use crate::meta::Meta;
+use crate::meta::{Meta, Object};
 use crate::metrics::DELETION_AGE;
-use crate::plan::{Op, Plan, normal, reference, warning};
+use crate::plan::Plan;
 use crate::selector::{self, Labels};
 use crate::{pods, rejected_pods};
 
@@ -35,7 +33,7 @@ pub struct Set<'a, O> {
     pub template: &'a PodTemplateSpec,
 }
 
-impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
+impl<O: Object + Serialize> Set<'_, O> {
     pub fn count(&self, pods: &[Arc<Pod>], now: jiff::Timestamp) -> Counts {
         let empty = Labels::new();
         let wanted = self.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref()).unwrap_or(&empty);
@@ -59,7 +57,7 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
         let wanted = usize::try_from(self.replicas).unwrap_or_default();
         if active.len() < wanted {
             let missing = (wanted - active.len()).min(BURST_REPLICAS);
-            let create = self.creation();
+            let create = pods::create(&pods::from_template(self.template, self.owner), self.owner);
             plan.ops.extend(std::iter::repeat_n(create, missing));
         } else if active.len() > wanted {
             let surplus = (active.len() - wanted).min(BURST_REPLICAS);
@@ -68,7 +66,8 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
                 |pod: &Pod| pods::is_ready(pod).then(|| now.duration_since(pod.created()).as_secs_f64().max(0.001));
             let youngest = victims.iter().filter_map(|pod| age(pod)).fold(f64::MAX, f64::min);
             let ratio = |pod: &Pod| age(pod).map(|age| DELETION_AGE.of(age / youngest));
-            plan.ops.extend(victims.into_iter().take(surplus).map(|pod| self.deletion(pod).counted(ratio(pod))));
+            plan.ops
+                .extend(victims.into_iter().take(surplus).map(|pod| pods::delete(pod, self.owner).counted(ratio(pod))));
         }
     }
 
@@ -80,22 +79,6 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
             && rejected_pods::creation_delayed_until(self.owner.uid(), all, now)
                 .inspect(|until| plan.requeue_at(*until, now))
                 .is_some()
-    }
-
-    fn creation(&self) -> Op {
-        let about = reference(self.owner);
-        Op::create(&pods::from_template(self.template, self.owner))
-            .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))
-            .on_failure(warning(&about, "FailedCreate", "Error creating: {error}"))
-    }
-
-    fn deletion(&self, pod: &Pod) -> Op {
-        let about = reference(self.owner);
-        Op::delete(pod).on_success(normal(&about, "SuccessfulDelete", "Deleted pod: {name}")).on_failure(warning(
-            &about,
-            "FailedDelete",
-            "Error deleting: {error}",
-        ))
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::DEVICE_CLAIMS;
-use crate::plan::{Guard, Kind, Op, PatchType, Plan, Target, reference, warning};
+use crate::plan::{Guard, Op, PatchType, Plan, Target, reference, warning};
 use crate::pods;
 
 const FAILED: &str = "FailedResourceClaimCreation";
@@ -111,9 +111,10 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
     ));
     match named {
         // The ResourceClaim in the pod's status was deleted, or is not in the cache yet.
-        Named::Own(name) => {
-            op.guarded(Guard::Absent { target: in_same_namespace::<ResourceClaim>(pod, name), uid: String::new() })
-        }
+        Named::Own(name) => op.guarded(Guard::Absent {
+            target: Target::named::<ResourceClaim>(Some(pod.namespace()), name),
+            uid: String::new(),
+        }),
         _ => op.guarded(Guard::Alive { target: Target::of(pod), uid: pod.uid().to_owned() }),
     }
 }
@@ -125,15 +126,9 @@ fn prefix(pod: &str, entry: &str) -> String {
     format!("{}-{}-", cut(pod), cut(entry))
 }
 
-fn in_same_namespace<K: k8s_openapi::Resource>(other: &impl Meta, name: &str) -> Target {
-    Target { kind: Kind::of::<K>(), namespace: Some(other.namespace().to_owned()), name: name.to_owned() }
-}
-
 /// Plans at most one write. Its watch event triggers the next sync.
 pub fn claim(claim: &ResourceClaim, observed: &ForClaim) -> Plan {
-    let mut plan = Plan::default();
-    plan.ops.extend(without_the_ended(claim, observed).or_else(|| when_unused(claim, observed)));
-    plan
+    without_the_ended(claim, observed).or_else(|| when_unused(claim, observed)).map(Plan::from).unwrap_or_default()
 }
 
 fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
@@ -154,8 +149,10 @@ fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
     if consumers(claim).len() == ended.len() && claim.has_finalizer(FINALIZER) {
         status.allocation = None;
     }
-    let guard =
-        unseen.map(|gone| Guard::Absent { target: in_same_namespace::<Pod>(claim, &gone.name), uid: gone.uid.clone() });
+    let guard = unseen.map(|gone| Guard::Absent {
+        target: Target::named::<Pod>(Some(claim.namespace()), &gone.name),
+        uid: gone.uid.clone(),
+    });
     Some(Op { guard, ..Op::update_status(&next) })
 }
 

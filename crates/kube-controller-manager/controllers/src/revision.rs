@@ -9,10 +9,9 @@ use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
-use k8s_openapi::{Metadata, Resource};
 use serde_json::{Value, json};
 
-use crate::meta::{Meta, controller_reference};
+use crate::meta::{Meta, Object, controller_reference};
 use crate::plan::Op;
 use crate::selector::Labels;
 use crate::{hash, template};
@@ -44,16 +43,13 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
 
 /// Finds or creates the revision of `template`, and gives it the highest number. Returns `None` on a name collision:
 /// the caller then increments the collision count and retries.
-pub fn ensure<O>(
+pub fn ensure<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
     history: &[Arc<ControllerRevision>],
     collision_count: Option<i32>,
     name_taken: &dyn Fn(&str) -> bool,
-) -> Option<Ensured>
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-{
+) -> Option<Ensured> {
     let data = template_data(template);
     let newest = history.iter().filter_map(|revision| revision.revision).max().unwrap_or_default();
     let wanted = template::canonical(data.clone());
@@ -88,16 +84,13 @@ fn same(stored: &Value, data: &Value, canonical: &Value) -> bool {
     stored == data || template::canonical(stored.clone()) == *canonical
 }
 
-fn fresh<O>(
+fn fresh<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
     data: Value,
     number: i64,
     collision_count: Option<i32>,
-) -> ControllerRevision
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-{
+) -> ControllerRevision {
     let hash = hash::compute(&data, collision_count);
     let mut labels: Labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
     let label = if O::KIND == "StatefulSet" { "controller.kubernetes.io/hash" } else { HASH_LABEL };

@@ -35,10 +35,6 @@ pub fn contains(labels: Option<&Labels>, wanted: &Labels) -> bool {
     wanted.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }
 
-pub fn from_labels(labels: &Labels) -> LabelSelector {
-    LabelSelector { match_labels: Some(labels.clone()), match_expressions: None }
-}
-
 /// Formats a selector as Go prints it in upstream's Events.
 pub fn go_string(selector: Option<&LabelSelector>) -> String {
     let Some(selector) = selector else { return "nil".to_owned() };

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use serde::Serialize;
 
 use crate::meta::Meta;
-use crate::plan::{Guard, Kind, Op, Plan, Target};
+use crate::plan::{Guard, Op, Plan, Target};
 
 pub const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
@@ -71,11 +71,7 @@ pub fn plan(secret: &Secret, account: Option<&ServiceAccount>, issuer: &dyn Issu
 
 /// Confirms that the ServiceAccount is gone, because the Secret may be cached before it is.
 fn without_account(secret: &Secret, uid: &str) -> Guard {
-    let target = Target {
-        kind: Kind::of::<ServiceAccount>(),
-        namespace: secret.metadata.namespace.clone(),
-        name: account_name(secret).to_owned(),
-    };
+    let target = Target::named::<ServiceAccount>(Some(secret.namespace()), account_name(secret));
     Guard::Absent { target, uid: uid.to_owned() }
 }
 
@@ -107,7 +103,7 @@ fn fill(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Optio
 /// Removes a deleted Secret from the ServiceAccounts that list it.
 pub fn plan_gone(namespace: &str, name: &str, accounts: &[Arc<ServiceAccount>]) -> Plan {
     let mut plan = Plan::default();
-    let target = Target { kind: Kind::of::<Secret>(), namespace: Some(namespace.to_owned()), name: name.to_owned() };
+    let target = Target::named::<Secret>(Some(namespace), name);
     for account in accounts {
         let mut pruned = account.as_ref().clone();
         pruned.secrets.iter_mut().for_each(|secrets| secrets.retain(|secret| secret.name.as_deref() != Some(name)));

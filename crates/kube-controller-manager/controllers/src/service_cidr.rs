@@ -25,14 +25,13 @@ pub struct Observed<'a> {
 
 pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let held = range.meta().finalizers.iter().flatten().any(|name| name == FINALIZER);
+    let held = range.has_finalizer(FINALIZER);
     let Some(deleted) = range.meta().deletion_timestamp.as_ref() else {
         if !held {
             let mut kept = range.clone();
             kept.metadata.finalizers.get_or_insert_default().push(FINALIZER.to_owned());
-            plan.push(Op::update(&kept));
             // The update's watch event triggers the next sync, which sets the condition.
-            return plan;
+            return Op::update(&kept).into();
         }
         show(range, ("True", "", "Kubernetes Service CIDR is ready"), now, &mut plan);
         return plan;
@@ -45,15 +44,9 @@ pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
         show(range, ("False", "Terminating", IN_USE), now, &mut plan);
         return plan;
     }
-    let due = after_seconds(deleted.0, GRACE.as_secs());
-    if due > now {
-        plan.requeue_at(due, now);
-        return plan;
-    }
     let mut released = range.clone();
     released.metadata.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
-    plan.push(Op::update(&released));
-    plan
+    Plan::when_due(after_seconds(deleted.0, GRACE.as_secs()), now, || Op::update(&released))
 }
 
 fn nets(range: &ServiceCIDR) -> Vec<IpNet> {

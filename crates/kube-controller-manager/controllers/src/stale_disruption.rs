@@ -21,21 +21,16 @@ pub fn stale_at(pod: &Pod) -> Option<Timestamp> {
 }
 
 pub fn plan(pod: &Pod, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
-    match stale_at(pod) {
-        Some(at) if at > now => plan.requeue_at(at, now),
-        Some(_) => {
-            let condition = json!({
-                "type": "DisruptionTarget", "status": "False", "reason": null, "message": null,
-                "lastTransitionTime": time(now), "observedGeneration": pod.metadata.generation,
-            });
-            let read = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
-            let patch = json!({"metadata": read, "status": {"conditions": [condition]}});
-            plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
-        }
-        None => {}
-    }
-    plan
+    let Some(at) = stale_at(pod) else { return Plan::default() };
+    Plan::when_due(at, now, || {
+        let condition = json!({
+            "type": "DisruptionTarget", "status": "False", "reason": null, "message": null,
+            "lastTransitionTime": time(now), "observedGeneration": pod.metadata.generation,
+        });
+        let read = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
+        let patch = json!({"metadata": read, "status": {"conditions": [condition]}});
+        Op::patch_status(Target::of(pod), PatchType::Strategic, patch)
+    })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::{TAINT_DELAY, TAINT_DELETIONS};
 use crate::node_match::tolerates;
-use crate::plan::{EventType, Op, Plan, reference};
+use crate::plan::{Op, Plan, normal, reference};
 use crate::pods;
 
 /// The start and end of each pod's toleration period, by UID. The caller keeps it between syncs.
@@ -36,7 +36,7 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
             Tolerance::Forever => {
                 if waiting.remove(pod.uid()).is_some() {
                     let message = format!("Cancelling deletion of Pod {}/{}", pod.namespace(), pod.name());
-                    plan.event(reference(pod.as_ref()), EventType::Normal, "TaintManagerEviction", message);
+                    plan.events.push(normal(&reference(pod.as_ref()), "TaintManagerEviction", message));
                 }
             }
             Tolerance::Expired => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
@@ -75,7 +75,7 @@ fn tolerance_of(pod: &Pod, taints: &[&Taint]) -> Tolerance {
 
 fn evict(pod: &Pod, due: Timestamp, now: Timestamp, plan: &mut Plan) {
     let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
-    plan.event(reference(pod), EventType::Normal, "TaintManagerEviction", message);
+    plan.events.push(normal(&reference(pod), "TaintManagerEviction", message));
     if !pods::is_terminal(pod) {
         let message = "Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));

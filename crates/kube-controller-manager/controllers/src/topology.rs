@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForZone};
 
 use crate::meta::Meta;
+use crate::node_lifecycle::is_ready;
 
 const MODES: [&str; 2] = ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 pub const ZONE: &str = "topology.kubernetes.io/zone";
@@ -21,13 +22,10 @@ pub fn is_auto(service: &Service) -> bool {
 
 /// Returns a node's zone and allocatable CPU, if known. Returns `None` for unready and control-plane nodes.
 pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
-    let status = node.status.as_ref();
-    let conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
-    let ready = conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    if !ready || CONTROL_PLANES.iter().any(|role| node.label(role).is_some()) {
+    if !is_ready(node) || CONTROL_PLANES.iter().any(|role| node.label(role).is_some()) {
         return None;
     }
-    let cpu = status.and_then(|status| status.allocatable.as_ref()).and_then(|all| all.get("cpu"));
+    let cpu = node.status.as_ref().and_then(|status| status.allocatable.as_ref()?.get("cpu"));
     Some((node.label(ZONE).filter(|zone| !zone.is_empty()).map(str::to_owned), cpu.map(|amount| amount.0.clone())))
 }
 
@@ -66,7 +64,6 @@ pub fn hint(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), 
 }
 
 /// How many endpoints each zone should have.
-#[allow(clippy::cast_precision_loss)]
 fn desired(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<String, f64>, String> {
     if ratios.len() > endpoints {
         return Err(format!("Insufficient number of endpoints ({endpoints} endpoints, {} zones)", ratios.len()));
@@ -83,7 +80,6 @@ fn desired(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<
 }
 
 /// Reassigns endpoints from zones with too many to zones with too few, while that improves the balance.
-#[allow(clippy::cast_precision_loss)]
 fn redistribute(mut zones: Vec<String>, desired: &BTreeMap<String, f64>) -> Vec<String> {
     loop {
         let mut missing = desired.clone();

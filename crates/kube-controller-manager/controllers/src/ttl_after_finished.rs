@@ -8,18 +8,13 @@ use crate::metrics::TTL_DELAY;
 use crate::plan::{Op, Plan, Propagation};
 
 pub fn plan(job: &Job, now: jiff::Timestamp) -> Plan {
-    let mut plan = Plan::default();
     let ttl = job.spec.as_ref().and_then(|spec| spec.ttl_seconds_after_finished);
     let finished = finished_condition(job).and_then(|condition| condition.last_transition_time.as_ref());
-    let (Some(ttl), Some(finished), false) = (ttl, finished, job.deleting()) else { return plan };
+    let (Some(ttl), Some(finished), false) = (ttl, finished, job.deleting()) else { return Plan::default() };
     let expires = after_seconds(finished.0, i64::from(ttl));
-    if expires > now {
-        plan.requeue_at(expires, now);
-        return plan;
-    }
-    let op = Op::delete_unchanged(job).propagation(Propagation::Foreground);
-    plan.push(op.counted([TTL_DELAY.elapsed(expires, now)]));
-    plan
+    Plan::when_due(expires, now, || {
+        Op::delete_unchanged(job).propagation(Propagation::Foreground).counted([TTL_DELAY.elapsed(expires, now)])
+    })
 }
 
 #[cfg(test)]

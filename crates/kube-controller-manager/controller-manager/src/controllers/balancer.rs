@@ -2,33 +2,21 @@
 //! releases an address queues those that wait for one. Without a pool, it removes the finalizers that it added earlier
 //! and warns about Services that stay pending.
 
-use client::{Change, Key};
-use controllers::balancer::{self, Observed, Range, Reserved, external, finalizer, pending};
-use controllers::{Failure, Plan};
-use jiff::Timestamp;
+use client::Change;
+use controllers::Plan;
+use controllers::balancer::{self, Observed, Reserved, external, finalizer, pending};
 use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, from_fn};
 use crate::index::Index;
-use crate::informers::Cache;
-use crate::work::Controller;
-
-struct LoadBalancerController {
-    services: Cache<Service>,
-    pool: Vec<Range>,
-    reserved: Mutex<Reserved>,
-}
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("service");
     let pool = setup.flags.load_balancer_addresses.clone();
     if pool.is_empty() {
-        let waker = work.clone();
-        setup.informers.services.on_change(move |change| {
-            if finalizer::is_owned(change.object()) || pending::is_unclaimed(change.object()) {
-                waker.add(Key::of(change.object().as_ref()));
-            }
+        work.on_self_if(&mut setup.informers.services, |service| {
+            finalizer::is_owned(service) || pending::is_unclaimed(service)
         });
     } else {
         work.on_self(&mut setup.informers.services);
@@ -49,24 +37,21 @@ pub fn build(setup: &mut Setup) -> Built {
             }
         });
     }
-    built(work, 1, LoadBalancerController { services: setup.caches.services.clone(), pool, reserved: Mutex::default() })
-}
-
-impl Controller for LoadBalancerController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(service) = self.services.get(key) else { return Plan::default() };
+    let (services, reserved) = (setup.caches.services.clone(), Mutex::new(Reserved::new()));
+    from_fn(work, 1, move |key, now| {
+        let service = services.get(key)?;
         let mut plan = Plan::default();
         // Listing all Services for each ordinary one would take quadratic time.
-        if !self.pool.is_empty() && (balancer::is_managed(&service) || !balancer::ingress(&service).is_empty()) {
-            let observed = Observed { service: &service, services: &self.services.list(), pool: &self.pool };
-            plan = balancer::plan(&observed, &mut self.reserved.lock());
+        if !pool.is_empty() && (balancer::is_managed(&service) || !balancer::ingress(&service).is_empty()) {
+            let observed = Observed { service: &service, services: &services.list(), pool: &pool };
+            plan = balancer::plan(&observed, &mut reserved.lock());
         } else if pending::is_unclaimed(&service) {
-            plan = pending::plan(&service, &self.services.list(), now);
+            plan = pending::plan(&service, &services.list(), now);
         }
         // A second write would conflict with the first, which queues the Service again.
         if plan.ops.is_empty() {
-            plan.ops.extend(finalizer::update(&service, &self.pool).or_else(|| external::reset_count(&service)));
+            plan.ops.extend(finalizer::update(&service, &pool).or_else(|| external::reset_count(&service)));
         }
-        plan
-    }
+        Some(plan)
+    })
 }

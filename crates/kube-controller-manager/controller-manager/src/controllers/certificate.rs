@@ -1,15 +1,11 @@
 //! The CSR approver, signer and cleaner. Approval works without a CA.
 
-use client::Key;
-use controllers::{Failure, Plan, certificate};
+use controllers::certificate;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use pki::request::{self, Subject};
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, from_fn};
 use crate::authorities::{Authorities, Authority};
-use crate::informers::Cache;
-use crate::work::Controller;
 
 struct Signing<'a> {
     authority: Option<&'a Authority>,
@@ -35,13 +31,6 @@ impl certificate::Signer for Signing<'_> {
     }
 }
 
-struct Signer {
-    requests: Cache<CertificateSigningRequest>,
-    /// `None` for the approver.
-    authorities: Option<Authorities>,
-    lifetime: SignedDuration,
-}
-
 pub fn approver(setup: &mut Setup) -> Built {
     build(setup, "certificate_approve", None)
 }
@@ -50,35 +39,25 @@ pub fn signer(setup: &mut Setup) -> Built {
     build(setup, "certificate", Some(setup.flags.authorities.clone()))
 }
 
+/// Builds the signer or, without `authorities`, the approver.
 fn build(setup: &mut Setup, name: &'static str, authorities: Option<Authorities>) -> Built {
     let work = setup.work(name);
     work.on_self(&mut setup.informers.signing_requests);
     let lifetime = setup.flags.cluster_signing_duration.try_into().unwrap_or(SignedDuration::MAX);
-    built(work, 1, Signer { requests: setup.caches.signing_requests.clone(), authorities, lifetime })
-}
-
-impl Controller for Signer {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(request) = self.requests.get(key) else { return Plan::default() };
-        let signing = |authority| Signing { authority, lifetime: self.lifetime, now };
-        match self.authorities.as_ref().map(|all| all.get(&*request.spec.signer_name)) {
+    let requests = setup.caches.signing_requests.clone();
+    from_fn(work, 1, move |key, now| {
+        let request = requests.get(key)?;
+        let signing = |authority| Signing { authority, lifetime, now };
+        Some(match &authorities {
             None => certificate::approve(&request, &signing(None), now),
-            Some(Some(authority)) => certificate::sign(&request, &signing(Some(authority)), now),
-            Some(None) => Plan::default(),
-        }
-    }
+            Some(all) => certificate::sign(&request, &signing(Some(&**all.get(&*request.spec.signer_name)?)), now),
+        })
+    })
 }
-
-struct Cleaner(Cache<CertificateSigningRequest>);
 
 pub fn cleaner(setup: &mut Setup) -> Built {
     let work = setup.work("csrcleaner");
     work.on_self(&mut setup.informers.signing_requests);
-    built(work, 1, Cleaner(setup.caches.signing_requests.clone()))
-}
-
-impl Controller for Cleaner {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        self.0.get(key).map(|request| certificate::clean(&request, now)).unwrap_or_default()
-    }
+    let requests = setup.caches.signing_requests.clone();
+    from_fn(work, 1, move |key, now| Some(certificate::clean(&*requests.get(key)?, now)))
 }

@@ -1,23 +1,11 @@
 //! Queues a CronJob when it or one of its Jobs changes.
 
-use client::Key;
 use controllers::cron_job::{self, Observed};
 use controllers::meta::Meta;
-use controllers::{Failure, Plan};
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 
-use super::{Built, Setup, built};
-use crate::indexes::Indexes;
-use crate::informers::Cache;
-use crate::work::Controller;
-
-struct CronJobController {
-    cron_jobs: Cache<CronJob>,
-    indexes: Indexes,
-    local_zone: TimeZone,
-}
+use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("cronjob");
@@ -27,15 +15,10 @@ pub fn build(setup: &mut Setup) -> Built {
         tracing::warn!(%error, "failed to determine the local time zone; CronJobs without spec.timeZone use UTC");
         TimeZone::UTC
     });
-    let controller =
-        CronJobController { cron_jobs: setup.caches.cron_jobs.clone(), indexes: setup.indexes.clone(), local_zone };
-    built(work, setup.flags.concurrent_cron_job_syncs, controller)
-}
-
-impl Controller for CronJobController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(cron_job) = self.cron_jobs.get(key) else { return Plan::default() };
-        let jobs = self.indexes.jobs.of(cron_job.uid());
-        cron_job::plan(&Observed { cron_job: &cron_job, jobs: &jobs, local_zone: &self.local_zone }, now)
-    }
+    let (cron_jobs, jobs) = (setup.caches.cron_jobs.clone(), setup.indexes.jobs.clone());
+    from_fn(work, setup.flags.concurrent_cron_job_syncs, move |key, now| {
+        let cron_job = cron_jobs.get(key)?;
+        let observed = Observed { cron_job: &cron_job, jobs: &jobs.of(cron_job.uid()), local_zone: &local_zone };
+        Some(cron_job::plan(&observed, now))
+    })
 }

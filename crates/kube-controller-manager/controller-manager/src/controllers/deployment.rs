@@ -5,6 +5,7 @@ use std::sync::Arc;
 use client::{Change, Key};
 use controllers::deployment::{self, Observed};
 use controllers::meta::Meta;
+use controllers::selector::Labels;
 use controllers::{Failure, Plan, pods, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
@@ -12,8 +13,8 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::{Built, Setup, built};
 use crate::indexes::Indexes;
-use crate::informers::{Cache, Caches};
-use crate::work::{Controller, owner_key};
+use crate::informers::Caches;
+use crate::work::{Controller, adopters, owner_key};
 
 struct DeploymentController {
     caches: Caches,
@@ -24,8 +25,8 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("deployment");
     work.on_self(&mut setup.informers.deployments);
     work.on_owned::<Deployment, ReplicaSet>(&mut setup.informers.replica_sets);
-    let deployments = setup.caches.deployments.clone();
-    work.on_orphan(&mut setup.informers.replica_sets, move |set| adopters(&deployments, set));
+    let selects = |it: &Deployment, labels: Option<&Labels>| selector::matches(&it.spec.selector, labels);
+    work.on_orphan(&mut setup.informers.replica_sets, adopters(&setup.caches.deployments, selects));
     let (caches, waker) = (setup.caches.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         if ended(change)
@@ -36,12 +37,6 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     let controller = DeploymentController { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
     built(work, setup.flags.concurrent_deployment_syncs, controller)
-}
-
-fn adopters(deployments: &Cache<Deployment>, set: &ReplicaSet) -> Vec<Key> {
-    let selects =
-        |deployment: &&Arc<Deployment>| selector::matches(&deployment.spec.selector, set.meta().labels.as_ref());
-    deployments.list_in(set.namespace()).iter().filter(selects).map(|deployment| Key::of(deployment.as_ref())).collect()
 }
 
 fn ended(change: &Change<Pod>) -> bool {
@@ -57,19 +52,16 @@ fn waiting_for(caches: &Caches, pod: &Pod) -> Option<Key> {
     let set = caches.replica_sets.get(&owner_key::<ReplicaSet, Pod>(pod)?)?;
     let key = owner_key::<Deployment, ReplicaSet>(&set)?;
     let deployment = caches.deployments.get(&key)?;
-    recreates(&deployment).then_some(key)
-}
-
-/// Only the `Recreate` strategy needs the pods.
-fn recreates(deployment: &Deployment) -> bool {
-    deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate")
+    deployment::uses_recreate(&deployment).then_some(key)
 }
 
 impl Controller for DeploymentController {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(deployment) = self.caches.deployments.get(key) else { return Plan::default() };
         let sets = self.indexes.replica_sets.candidates(deployment.uid(), &key.namespace);
-        let owned = sets.iter().filter(|set| recreates(&deployment) && set.controlled_by(deployment.uid()));
+        // Only the `Recreate` strategy needs the pods.
+        let owned =
+            sets.iter().filter(|set| deployment::uses_recreate(&deployment) && set.controlled_by(deployment.uid()));
         let pods: Vec<Arc<Pod>> = owned.flat_map(|set| self.indexes.pods.of(set.uid())).collect();
         let name_taken = |name: &str| self.caches.replica_sets.get(&Key::new(&key.namespace, name)).is_some();
         let observed = Observed { deployment: &deployment, sets: &sets, pods: &pods, name_taken: &name_taken, failure };

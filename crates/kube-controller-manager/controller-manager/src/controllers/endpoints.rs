@@ -99,7 +99,7 @@ impl Controller for EndpointsController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let service = self.caches.services.get(key);
         if let Some(op) = self.delete_leftover(key).filter(|_| service.is_none()) {
-            return Plan { ops: vec![op], ..Plan::default() };
+            return op.into();
         }
         let pods = service.as_ref().map(|service| self.labels.pods_of(service)).unwrap_or_default();
         let endpoints = self.caches.endpoints.get(key);

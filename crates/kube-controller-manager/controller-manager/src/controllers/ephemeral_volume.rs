@@ -1,28 +1,16 @@
 //! Queues a pod with ephemeral volumes when it changes, or when one of its PVCs is deleted.
 
 use client::{Change, Key};
-use controllers::{Failure, Plan, ephemeral_volume};
-use jiff::Timestamp;
+use controllers::ephemeral_volume;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
-use super::{Built, Setup, built};
-use crate::informers::Cache;
-use crate::work::{Controller, owner_key};
-
-struct EphemeralVolumeController {
-    pods: Cache<Pod>,
-    claims: Cache<PersistentVolumeClaim>,
-}
+use super::{Built, Setup, from_fn};
+use crate::work::owner_key;
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ephemeral_volume");
-    let waker = work.clone();
-    setup.informers.pods.on_change(move |change| {
-        let pod = change.object();
-        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        if volumes.any(|volume| volume.ephemeral.is_some()) {
-            waker.add(Key::of(pod.as_ref()));
-        }
+    work.on_self_if(&mut setup.informers.pods, |pod| {
+        controllers::pods::volumes(pod).any(|volume| volume.ephemeral.is_some())
     });
     let waker = work.clone();
     setup.informers.claims.on_change(move |change| {
@@ -31,12 +19,7 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let (pods, claims) = (setup.caches.pods.clone(), setup.caches.claims.clone());
-    built(work, setup.flags.concurrent_ephemeralvolume_syncs, EphemeralVolumeController { pods, claims })
-}
-
-impl Controller for EphemeralVolumeController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let Some(pod) = self.pods.get(key) else { return Plan::default() };
-        ephemeral_volume::plan(&pod, |name| self.claims.get(&Key::new(&key.namespace, name)))
-    }
+    from_fn(work, setup.flags.concurrent_ephemeralvolume_syncs, move |key, _now| {
+        Some(ephemeral_volume::plan(&*pods.get(key)?, |name| claims.get(&Key::new(&key.namespace, name))))
+    })
 }

@@ -1,15 +1,15 @@
 //! Queues a Job when it or one of its pods changes.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::job::{self, FailureBackoff, Observed};
 use controllers::meta::Meta;
-use controllers::metrics::{JOB_SKIPS, Metric, Sample};
+use controllers::metrics::{JOB_SKIPS, Sample};
 use controllers::plan::Op;
 use controllers::pods::TRACKING_FINALIZER;
+use controllers::selector::Labels;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use super::{Built, Setup, built};
 use crate::indexes::Indexes;
 use crate::informers::Caches;
-use crate::work::{Controller, Work};
+use crate::work::{Controller, Work, adopters};
 
 /// The name prefix in the key of a pod whose Job may be gone. A Job's name cannot contain a slash.
 const STRAY: &str = "pods/";
@@ -35,20 +35,19 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("job");
     work.on_self(&mut setup.informers.jobs);
     work.on_owned::<Job, Pod>(&mut setup.informers.pods);
-    let jobs = setup.caches.jobs.clone();
-    work.on_orphan(&mut setup.informers.pods, move |pod| {
-        let selects = |job: &&Arc<Job>| {
-            let wanted = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-            wanted.is_some_and(|wanted| selector::matches(wanted, pod.meta().labels.as_ref()))
-        };
-        jobs.list_in(pod.namespace()).iter().filter(selects).map(|job| Key::of(job.as_ref())).collect()
-    });
+    let selects = |job: &Job, labels: Option<&Labels>| {
+        job.spec
+            .as_ref()
+            .and_then(|spec| spec.selector.as_ref())
+            .is_some_and(|wanted| selector::matches(wanted, labels))
+    };
+    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.jobs, selects));
     on_strays(setup, &work);
     setup.samples.follow(&mut setup.informers.jobs, job::metrics::externally_managed);
     setup.samples.follow(&mut setup.informers.pods, job::metrics::finalizers);
     let controller =
         JobController { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoffs: Mutex::default() };
-    built(work, setup.flags.concurrent_job_syncs, controller)
+    Built { skips: Some(&JOB_SKIPS), ..built(work, setup.flags.concurrent_job_syncs, controller) }
 }
 
 /// Queues pods with the tracking finalizer whose Job is missing or has just been deleted.
@@ -77,10 +76,6 @@ fn release(caches: &Caches, pod: &Pod) -> Option<Op> {
 }
 
 impl Controller for JobController {
-    fn skips(&self) -> Option<&'static Metric> {
-        Some(&JOB_SKIPS)
-    }
-
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if let Some(name) = key.name.strip_prefix(STRAY) {
             let pod = self.caches.pods.get(&Key::new(&key.namespace, name));

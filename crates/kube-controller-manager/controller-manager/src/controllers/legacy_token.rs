@@ -48,14 +48,10 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     let (waker, secrets) = (work.clone(), setup.caches.token_secrets.clone());
     setup.informers.token_tracking.on_change(move |_| waker.add_each(&secrets.list()));
-    built(work, 1, controller)
+    Built { reads_secrets: true, ..built(work, 1, controller) }
 }
 
 impl Controller for LegacyTokenController {
-    fn reads_secrets(&self) -> bool {
-        true
-    }
-
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if self.postponed.lock().remove(key) {
             return Plan { requeue_after: Some(RECHECK), ..Plan::default() };

@@ -1,6 +1,10 @@
 //! Connects the pure controllers to the informers: which changes queue a key, and which cached objects its plan gets.
 //! Each controller has one file and one row in `TABLE`.
 
+use client::Key;
+use controllers::metrics::Metric;
+use controllers::{Failure, Plan};
+use jiff::Timestamp;
 use std::sync::Arc;
 
 use crate::flags::Flags;
@@ -63,6 +67,11 @@ pub struct Built {
     pub work: Work,
     pub workers: usize,
     pub controller: Arc<dyn Controller>,
+    /// Whether plans read a Secret cache. Other controllers start without those, which one undecryptable Secret keeps
+    /// empty.
+    pub reads_secrets: bool,
+    /// The counter of syncs that are skipped because a cache is stale.
+    pub skips: Option<&'static Metric>,
 }
 
 type Build = fn(&mut Setup) -> Built;
@@ -285,7 +294,24 @@ impl Setup<'_> {
 }
 
 pub fn built(work: Work, workers: usize, controller: impl Controller) -> Built {
-    Built { work, workers, controller: Arc::new(controller) }
+    Built { work, workers, controller: Arc::new(controller), reads_secrets: false, skips: None }
+}
+
+/// Builds a controller that needs only [`Controller::plan`]. `plan` returns `None` if there is nothing to do.
+pub fn from_fn(
+    work: Work,
+    workers: usize,
+    plan: impl Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static,
+) -> Built {
+    built(work, workers, PlanFn(plan))
+}
+
+struct PlanFn<F>(F);
+
+impl<F: Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static> Controller for PlanFn<F> {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        self.0(key, now).unwrap_or_default()
+    }
 }
 
 #[cfg(test)]

@@ -3,23 +3,12 @@
 
 use client::{Change, Key};
 use controllers::metrics::NODE_RELEASES;
-use controllers::node_ipam::{self, Observed, Pool, Reserved};
-use controllers::{Failure, Plan};
-use jiff::Timestamp;
+use controllers::node_ipam::{self, Observed, Reserved};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, from_fn};
 use crate::index::Index;
-use crate::informers::Cache;
-use crate::work::Controller;
-
-struct NodeIpamController {
-    nodes: Cache<Node>,
-    pools: Vec<Pool>,
-    services: Vec<ipnet::IpNet>,
-    reserved: Mutex<Reserved>,
-}
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("cidrallocator_node");
@@ -39,22 +28,14 @@ pub fn build(setup: &mut Setup) -> Built {
         left.map(|pool| NODE_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
     });
     let services = setup.flags.service_cluster_ip_range.clone();
-    built(
-        work,
-        1,
-        NodeIpamController { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() },
-    )
+    let (nodes, reserved) = (setup.caches.nodes.clone(), Mutex::new(Reserved::new()));
+    from_fn(work, 1, move |key, _now| {
+        let node = nodes.get(key)?;
+        let observed = Observed { node: &node, nodes: &nodes.list(), pools: &pools, services: &services };
+        Some(node_ipam::plan(&observed, &mut reserved.lock()))
+    })
 }
 
 fn lacks(node: &Node) -> bool {
     node_ipam::cidrs(node).is_empty()
-}
-
-impl Controller for NodeIpamController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let Some(node) = self.nodes.get(key) else { return Plan::default() };
-        let observed =
-            Observed { node: &node, nodes: &self.nodes.list(), pools: &self.pools, services: &self.services };
-        node_ipam::plan(&observed, &mut self.reserved.lock())
-    }
 }

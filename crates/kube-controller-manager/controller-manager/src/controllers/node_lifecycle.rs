@@ -8,7 +8,9 @@ use controllers::eviction_rate::{EvictionLimiter, EvictionPermit, Rates};
 use controllers::meta::Meta;
 use controllers::metrics::{NODE_CHECK, NODE_EVICTIONS, Sample};
 use controllers::node_lifecycle::lease_checks::{Checks, TOLERANCE};
-use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_eviction_permit, zone_of};
+use controllers::node_lifecycle::{
+    self, Config, Heartbeat, Observed, is_ready, needs_eviction_permit, ready_condition, zone_of,
+};
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -99,10 +101,6 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work, 4, controller)
 }
 
-fn ready_condition(node: &Node) -> Option<&NodeCondition> {
-    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == "Ready")
-}
-
 /// Returns the Ready condition if its status changed, or if the node is not ready when it is first seen.
 fn readiness_change(change: &Change<Node>) -> Option<&NodeCondition> {
     let before = match change {
@@ -124,7 +122,7 @@ fn log_readiness(change: &Change<Node>) {
 }
 
 fn disruption(pod: &Pod) -> Option<&PodCondition> {
-    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == "DisruptionTarget" && it.status == "True")
+    pods::condition(pod, "DisruptionTarget").filter(|condition| condition.status == "True")
 }
 
 /// Logs evictions of every origin, once for each pod: all of them set the DisruptionTarget condition.

@@ -2,18 +2,12 @@
 
 use client::Key;
 use controllers::meta::Meta;
-use controllers::{Failure, Plan, node_ttl};
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
+use controllers::node_ttl;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built};
-use crate::informers::Cache;
-use crate::work::Controller;
+use super::{Built, Setup, from_fn};
 
 const WORKERS: usize = 5;
-
-struct NodeTtlController(Cache<Node>);
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ttlcontroller");
@@ -27,11 +21,6 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::of(node.as_ref()));
         }
     });
-    built(work, WORKERS, NodeTtlController(setup.caches.nodes.clone()))
-}
-
-impl Controller for NodeTtlController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        self.0.get(key).map(|node| node_ttl::plan(&node, self.0.count())).unwrap_or_default()
-    }
+    let nodes = setup.caches.nodes.clone();
+    from_fn(work, WORKERS, move |key, _now| Some(node_ttl::plan(&*nodes.get(key)?, nodes.count())))
 }

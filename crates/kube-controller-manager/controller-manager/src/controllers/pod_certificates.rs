@@ -8,9 +8,8 @@ use controllers::{Failure, Plan, pod_certificates};
 use features::Gate;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
-use k8s_openapi::api::certificates::v1::PodCertificateRequest;
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, built, from_fn};
 use crate::informers::Cache;
 use crate::work::Controller;
 
@@ -48,16 +47,9 @@ impl Controller for Publisher {
     }
 }
 
-struct Cleaner(Cache<PodCertificateRequest>);
-
 pub fn cleaner(setup: &mut Setup) -> Built {
     let work = setup.work("podcertificaterequest_cleaner");
     work.on_self(&mut setup.informers.certificate_requests);
-    built(work, 1, Cleaner(setup.caches.certificate_requests.clone()))
-}
-
-impl Controller for Cleaner {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        self.0.get(key).map(|request| pod_certificates::clean(&request, now)).unwrap_or_default()
-    }
+    let requests = setup.caches.certificate_requests.clone();
+    from_fn(work, 1, move |key, now| Some(pod_certificates::clean(&*requests.get(key)?, now)))
 }

@@ -72,7 +72,9 @@ impl Controller for PodGcController {
         let observed = Observed {
             pods: &all,
             node: &|name| self.caches.nodes.get(&Key::new("", name)),
-            long_gone: &|name| missing.get(name).is_some_and(|since| now.duration_since(*since) >= quarantine()),
+            long_gone: &|name| {
+                missing.get(name).is_some_and(|since| since.checked_add(QUARANTINE).is_ok_and(|end| end <= now))
+            },
             terminated_threshold: self.threshold,
         };
         let mut plan = pod_gc::plan(&observed, now);
@@ -83,10 +85,6 @@ impl Controller for PodGcController {
         }
         plan
     }
-}
-
-fn quarantine() -> jiff::SignedDuration {
-    jiff::SignedDuration::try_from(QUARANTINE).unwrap_or(jiff::SignedDuration::MAX)
 }
 
 impl PodGcController {

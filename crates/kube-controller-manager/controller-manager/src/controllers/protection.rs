@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::workloads::PodGroup;
 use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
@@ -13,11 +12,11 @@ use controllers::{Failure, Plan, protection};
 use features::Gate;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, built, from_fn};
 use crate::index::Index;
 use crate::informers::{Cache, Feed, Object};
 use crate::work::{Controller, Work, is_unused};
@@ -103,11 +102,6 @@ impl Controller for Claims {
     }
 }
 
-struct Groups {
-    groups: Cache<PodGroup>,
-    pods: Cache<Pod>,
-}
-
 pub fn pod_groups(setup: &mut Setup) -> Built {
     let work = setup.work("podgroupprotection");
     work.on_self(&mut setup.informers.pod_groups);
@@ -118,35 +112,19 @@ pub fn pod_groups(setup: &mut Setup) -> Built {
             .into_iter()
             .for_each(|key| waker.add(key));
     });
-    built(work, 2, Groups { groups: setup.caches.pod_groups.clone(), pods: setup.caches.pods.clone() })
+    let (groups, pods) = (setup.caches.pod_groups.clone(), setup.caches.pods.clone());
+    from_fn(work, 2, move |key, now| {
+        let group = groups.get(key)?;
+        let pods = if group.deleting() { pods.list_in(&key.namespace) } else { Vec::new() };
+        Some(protection::pod_group(&group, &pods, now))
+    })
 }
-
-impl Controller for Groups {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(group) = self.groups.get(key) else { return Plan::default() };
-        let pods = if group.deleting() { self.pods.list_in(&key.namespace) } else { Vec::new() };
-        protection::pod_group(&group, &pods, now)
-    }
-}
-
-struct Volumes(Cache<PersistentVolume>);
 
 pub fn volumes(setup: &mut Setup) -> Built {
     let work = setup.work("pvprotection");
     work.on_self(&mut setup.informers.volumes);
-    built(work, 1, Volumes(setup.caches.volumes.clone()))
-}
-
-impl Controller for Volumes {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        self.0.get(key).map(|volume| protection::volume(&volume, now)).unwrap_or_default()
-    }
-}
-
-struct Classes {
-    classes: Cache<VolumeAttributesClass>,
-    volumes: Cache<PersistentVolume>,
-    claims: Cache<PersistentVolumeClaim>,
+    let volumes = setup.caches.volumes.clone();
+    from_fn(work, 1, move |key, now| Some(protection::volume(&*volumes.get(key)?, now)))
 }
 
 pub fn attributes_classes(setup: &mut Setup) -> Built {
@@ -156,14 +134,9 @@ pub fn attributes_classes(setup: &mut Setup) -> Built {
     enqueue_terminating(&mut setup.informers.volumes, &classes, &work);
     enqueue_terminating(&mut setup.informers.claims, &classes, &work);
     let (volumes, claims) = (setup.caches.volumes.clone(), setup.caches.claims.clone());
-    built(work, 1, Classes { classes, volumes, claims })
-}
-
-impl Controller for Classes {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(class) = self.classes.get(key) else { return Plan::default() };
-        protection::attributes_class(&class, &self.volumes.list(), &self.claims.list(), now)
-    }
+    from_fn(work, 1, move |key, now| {
+        Some(protection::attributes_class(&*classes.get(key)?, &volumes.list(), &claims.list(), now))
+    })
 }
 
 /// Queues all terminating classes on every change. There are few of them.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use client::Key;
 use controllers::meta::Meta;
-use controllers::metrics::{Metric, REPLICA_SET_SKIPS};
+use controllers::metrics::REPLICA_SET_SKIPS;
 use controllers::replica_set::{self, Observed};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -30,14 +30,10 @@ pub fn build(setup: &mut Setup) -> Built {
         labels.replica_sets_of(pod).iter().map(|set| Key::of(set.as_ref())).collect()
     });
     let controller = ReplicaSetController { sets: setup.caches.replica_sets.clone(), indexes: setup.indexes.clone() };
-    built(work, setup.flags.concurrent_replicaset_syncs, controller)
+    Built { skips: Some(&REPLICA_SET_SKIPS), ..built(work, setup.flags.concurrent_replicaset_syncs, controller) }
 }
 
 impl Controller for ReplicaSetController {
-    fn skips(&self) -> Option<&'static Metric> {
-        Some(&REPLICA_SET_SKIPS)
-    }
-
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.sets.get(key) else { return Plan::default() };
         let pods = self.indexes.pods.candidates(set.uid(), &key.namespace);

@@ -1,10 +1,9 @@
 //! Queues a ReplicationController when it or one of its pods changes.
 
-use std::sync::Arc;
-
 use client::Key;
 use controllers::meta::Meta;
 use controllers::replication_controller::{self, Observed};
+use controllers::selector::Labels;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
@@ -12,7 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use super::{Built, Setup, built};
 use crate::indexes::Indexes;
 use crate::informers::Cache;
-use crate::work::Controller;
+use crate::work::{Controller, adopters};
 
 struct ReplicationManager {
     controllers: Cache<ReplicationController>,
@@ -23,14 +22,11 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("replicationmanager");
     work.on_self(&mut setup.informers.replication_controllers);
     work.on_owned::<ReplicationController, Pod>(&mut setup.informers.pods);
-    let controllers = setup.caches.replication_controllers.clone();
-    work.on_orphan(&mut setup.informers.pods, move |pod| {
-        let selects = |controller: &&Arc<ReplicationController>| {
-            let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-            wanted.is_some_and(|wanted| !wanted.is_empty() && selector::contains(pod.meta().labels.as_ref(), wanted))
-        };
-        controllers.list_in(pod.namespace()).iter().filter(selects).map(|found| Key::of(found.as_ref())).collect()
-    });
+    let selects = |controller: &ReplicationController, labels: Option<&Labels>| {
+        let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        wanted.is_some_and(|wanted| !wanted.is_empty() && selector::contains(labels, wanted))
+    };
+    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.replication_controllers, selects));
     let manager = ReplicationManager {
         controllers: setup.caches.replication_controllers.clone(),
         indexes: setup.indexes.clone(),

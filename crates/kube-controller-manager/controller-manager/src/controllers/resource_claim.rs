@@ -4,25 +4,17 @@ use api::devices::{claims_of, consumers, entries};
 use client::{Change, Key};
 use controllers::meta::Meta;
 use controllers::resource_claim::{self, ForClaim, ForPod, is_done};
-use controllers::{Failure, Plan, pods};
-use jiff::Timestamp;
+use controllers::{Plan, pods};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, from_fn};
 use crate::index::Index;
 use crate::informers::Caches;
-use crate::work::{Controller, owner_key};
+use crate::work::owner_key;
 
 /// The name prefix in a pod's key. A ResourceClaim's name cannot contain a colon.
 const POD: &str = "pod:";
-
-struct ResourceClaimController {
-    caches: Caches,
-    owned: Index<ResourceClaim>,
-    /// Pods that have claims, by namespace.
-    users: Index<Pod>,
-}
 
 fn pod_key(namespace: &str, name: &str) -> Key {
     Key::new(namespace, &format!("{POD}{name}"))
@@ -62,32 +54,25 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.claim_templates.on_change(move |change| {
         waiting.get(change.object().namespace()).iter().for_each(|pod| waker.add(pod_key(pod.namespace(), pod.name())));
     });
-    built(
-        work,
-        setup.flags.concurrent_resourceclaim_syncs.into(),
-        ResourceClaimController { caches: setup.caches.clone(), owned, users },
-    )
+    let caches = setup.caches.clone();
+    from_fn(work, setup.flags.concurrent_resourceclaim_syncs.into(), move |key, _now| {
+        plan(&caches, &owned, &users, key)
+    })
 }
 
-impl Controller for ResourceClaimController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let beside = |name: &str| Key::new(&key.namespace, name);
-        let (pod, claim) = (
-            |name: &str| self.caches.pods.get(&beside(name)),
-            |name: &str| self.caches.device_claims.get(&beside(name)),
-        );
-        if let Some(name) = key.name.strip_prefix(POD) {
-            let Some(pod) = pod(name) else { return Plan::default() };
-            let template = |name: &str| self.caches.claim_templates.get(&beside(name));
-            return resource_claim::pod(
-                &pod,
-                &ForPod { owned: &self.owned.get(pod.uid()), claim: &claim, template: &template },
-            );
-        }
-        let Some(claim) = claim(&key.name) else { return Plan::default() };
-        let waits =
-            |pod: &Pod| pods::node_name(pod).is_empty() && !is_done(pod) && claims_of(pod).any(|name| name == key.name);
-        let is_awaited = || self.users.get(&key.namespace).iter().any(|pod| waits(pod));
-        resource_claim::claim(&claim, &ForClaim { pod: &pod, is_awaited: &is_awaited })
+/// `owned` indexes ResourceClaims by the UID of their pod, and `users` the pods that have claims by namespace.
+fn plan(caches: &Caches, owned: &Index<ResourceClaim>, users: &Index<Pod>, key: &Key) -> Option<Plan> {
+    let in_namespace = |name: &str| Key::new(&key.namespace, name);
+    let pod = |name: &str| caches.pods.get(&in_namespace(name));
+    let claim = |name: &str| caches.device_claims.get(&in_namespace(name));
+    if let Some(name) = key.name.strip_prefix(POD) {
+        let pod = pod(name)?;
+        let template = |name: &str| caches.claim_templates.get(&in_namespace(name));
+        let observed = ForPod { owned: &owned.get(pod.uid()), claim: &claim, template: &template };
+        return Some(resource_claim::pod(&pod, &observed));
     }
+    let waits =
+        |pod: &Pod| pods::node_name(pod).is_empty() && !is_done(pod) && claims_of(pod).any(|name| name == key.name);
+    let is_awaited = || users.get(&key.namespace).iter().any(|pod| waits(pod));
+    Some(resource_claim::claim(&*claim(&key.name)?, &ForClaim { pod: &pod, is_awaited: &is_awaited }))
 }

@@ -3,16 +3,8 @@
 use client::{Change, Key};
 use controllers::meta::Meta;
 use controllers::service_account::{self, DEFAULT_ACCOUNT};
-use controllers::{Failure, Plan};
-use jiff::Timestamp;
 
-use super::{Built, Setup, built};
-use crate::informers::Caches;
-use crate::work::Controller;
-
-struct ServiceAccountController {
-    caches: Caches,
-}
+use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("serviceaccount");
@@ -25,13 +17,9 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::new("", account.namespace()));
         }
     });
-    built(work, 2, ServiceAccountController { caches: setup.caches.clone() })
-}
-
-impl Controller for ServiceAccountController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let Some(namespace) = self.caches.namespaces.get(key) else { return Plan::default() };
-        let exists = self.caches.service_accounts.get(&Key::new(&key.name, DEFAULT_ACCOUNT)).is_some();
-        service_account::plan_account(&namespace, exists)
-    }
+    let (namespaces, accounts) = (setup.caches.namespaces.clone(), setup.caches.service_accounts.clone());
+    from_fn(work, 2, move |key, _now| {
+        let namespace = namespaces.get(key)?;
+        Some(service_account::plan_account(&namespace, accounts.get(&Key::new(&key.name, DEFAULT_ACCOUNT)).is_some()))
+    })
 }

@@ -5,18 +5,9 @@ use std::sync::Arc;
 use client::Key;
 use controllers::meta::Meta;
 use controllers::service_account_token::{self, Claims, Issuer};
-use controllers::{Failure, Plan};
-use jiff::Timestamp;
 
-use super::{Built, Setup, built};
-use crate::informers::Caches;
+use super::{Built, Setup, from_fn};
 use crate::signer::Signer;
-use crate::work::Controller;
-
-struct TokenController {
-    caches: Caches,
-    issuer: Option<TokenIssuer>,
-}
 
 struct TokenIssuer {
     signer: Arc<Signer>,
@@ -49,23 +40,18 @@ pub fn build(setup: &mut Setup) -> Built {
     } else {
         tracing::warn!("\"serviceaccount-token-controller\" is disabled because there is no private key");
     }
-    let workers = setup.flags.concurrent_serviceaccount_token_syncs;
-    built(work, workers, TokenController { caches: setup.caches.clone(), issuer })
-}
-
-impl Controller for TokenController {
-    fn reads_secrets(&self) -> bool {
-        true
-    }
-
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let Some(issuer) = &self.issuer else { return Plan::default() };
-        let Some(secret) = self.caches.token_secrets.get(key) else {
-            let accounts = self.caches.service_accounts.list_in(&key.namespace);
-            return service_account_token::plan_gone(&key.namespace, &key.name, &accounts);
+    let (secrets, accounts) = (setup.caches.token_secrets.clone(), setup.caches.service_accounts.clone());
+    let controller = from_fn(work, setup.flags.concurrent_serviceaccount_token_syncs, move |key, _now| {
+        let issuer = issuer.as_ref()?;
+        let Some(secret) = secrets.get(key) else {
+            return Some(service_account_token::plan_gone(
+                &key.namespace,
+                &key.name,
+                &accounts.list_in(&key.namespace),
+            ));
         };
-        let name = service_account_token::account_name(&secret);
-        let account = self.caches.service_accounts.get(&Key::new(&key.namespace, name));
-        service_account_token::plan(&secret, account.as_deref(), issuer)
-    }
+        let account = accounts.get(&Key::new(&key.namespace, service_account_token::account_name(&secret)));
+        Some(service_account_token::plan(&secret, account.as_deref(), issuer))
+    });
+    Built { reads_secrets: true, ..controller }
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use client::Key;
 use client::kube::Client;
 use controllers::meta::Meta;
-use controllers::metrics::{Metric, STATEFUL_SET_SKIPS};
+use controllers::metrics::STATEFUL_SET_SKIPS;
 use controllers::plan::{Kind, Op, Target};
+use controllers::selector::Labels;
 use controllers::stateful_set::{self, Observed};
 use controllers::{Failure, Plan, selector};
 use features::Features;
@@ -22,7 +23,7 @@ use crate::index::Index;
 use crate::indexes::Indexes;
 use crate::informers::Caches;
 use crate::request;
-use crate::work::Controller;
+use crate::work::{Controller, adopters};
 
 struct StatefulSetController {
     caches: Caches,
@@ -40,11 +41,8 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.stateful_sets);
     work.on_owned::<StatefulSet, Pod>(&mut setup.informers.pods);
     work.on_owned::<StatefulSet, ControllerRevision>(&mut setup.informers.controller_revisions);
-    let sets = setup.caches.stateful_sets.clone();
-    work.on_orphan(&mut setup.informers.pods, move |pod| {
-        let selects = |set: &&Arc<StatefulSet>| selector::matches(&set.spec.selector, pod.meta().labels.as_ref());
-        sets.list_in(pod.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
-    });
+    let selects = |set: &StatefulSet, labels: Option<&Labels>| selector::matches(&set.spec.selector, labels);
+    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.stateful_sets, selects));
     let (sets, waker) = (setup.caches.stateful_sets.clone(), work.clone());
     setup.informers.claims.on_change(move |change| {
         // TEMPLATE-SET-ORDINAL, where the first two may have dashes of their own.
@@ -70,14 +68,10 @@ pub fn build(setup: &mut Setup) -> Built {
         honors_max_unavailable,
         unconfirmed: Mutex::default(),
     };
-    built(work, setup.flags.concurrent_statefulset_syncs, controller)
+    Built { skips: Some(&STATEFUL_SET_SKIPS), ..built(work, setup.flags.concurrent_statefulset_syncs, controller) }
 }
 
 impl Controller for StatefulSetController {
-    fn skips(&self) -> Option<&'static Metric> {
-        Some(&STATEFUL_SET_SKIPS)
-    }
-
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(mut set) = self.caches.stateful_sets.get(key) else { return Plan::default() };
         if !self.honors_max_unavailable

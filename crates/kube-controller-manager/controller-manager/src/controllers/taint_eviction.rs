@@ -3,22 +3,12 @@
 use std::collections::HashMap;
 
 use client::{Change, Key};
+use controllers::pods;
 use controllers::taint_eviction::{self, Waiting};
-use controllers::{Failure, Plan, pods};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built};
-use crate::indexes::Indexes;
-use crate::informers::Caches;
-use crate::work::Controller;
-
-struct TaintEvictionController {
-    caches: Caches,
-    indexes: Indexes,
-    waiting: Mutex<HashMap<String, Waiting>>,
-}
+use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("noexec_taint_node");
@@ -40,27 +30,20 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(key);
         }
     });
-    let (caches, indexes) = (setup.caches.clone(), setup.indexes.clone());
-    built(work, 4, TaintEvictionController { caches, indexes, waiting: Mutex::default() })
+    let (nodes, pods_by_node) = (setup.caches.nodes.clone(), setup.indexes.pods_by_node.clone());
+    let waiting_by_node = Mutex::new(HashMap::<String, Waiting>::new());
+    from_fn(work, 4, move |key, now| {
+        let mut waiting = waiting_by_node.lock().remove(&key.name).unwrap_or_default();
+        let (node, pods) = (nodes.get(key)?, pods_by_node.get(&key.name));
+        waiting.retain(|uid, _| pods.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid)));
+        let plan = taint_eviction::plan(&node, &pods, &mut waiting, now);
+        if !waiting.is_empty() {
+            waiting_by_node.lock().insert(key.name.clone(), waiting);
+        }
+        Some(plan)
+    })
 }
 
 fn has_no_execute_taint(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.effect == "NoExecute")
-}
-
-impl Controller for TaintEvictionController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(node) = self.caches.nodes.get(key) else {
-            self.waiting.lock().remove(&key.name);
-            return Plan::default();
-        };
-        let pods = self.indexes.pods_by_node.get(&key.name);
-        let mut waiting = self.waiting.lock().remove(&key.name).unwrap_or_default();
-        waiting.retain(|uid, _| pods.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid)));
-        let plan = taint_eviction::plan(&node, &pods, &mut waiting, now);
-        if !waiting.is_empty() {
-            self.waiting.lock().insert(key.name.clone(), waiting);
-        }
-        plan
-    }
 }

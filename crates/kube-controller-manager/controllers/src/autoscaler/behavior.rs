@@ -95,29 +95,18 @@ impl ScaleHistory {
             let changed: i32 = self.changes.iter().filter(|(at, _)| *at > from).map(|(_, change)| *change).sum();
             let start = current - changed;
             let share = f64::from(start) * f64::from(policy.value) / 100.0;
-            #[allow(clippy::cast_possible_truncation)]
             let by = if policy.type_ == "Pods" { policy.value } else { share.ceil() as i32 };
             if up { start.saturating_add(by).max(current) } else { (start - by).max(0).min(current) }
         };
         let limits = rules.policies.iter().flatten().map(limit);
-        let farthest = match rules.select_policy.as_deref() {
-            Some("Disabled") => None,
-            Some("Min") => {
-                if up {
-                    limits.min()
-                } else {
-                    limits.max()
-                }
-            }
-            _ => {
-                if up {
-                    limits.max()
-                } else {
-                    limits.min()
-                }
-            }
+        // `Max` selects the policy that allows the largest change, and `Min` the one that allows the smallest.
+        let selected = match (rules.select_policy.as_deref(), up) {
+            (Some("Disabled"), _) => None,
+            (Some("Min"), true) => limits.min(),
+            (Some("Min"), false) | (_, true) => limits.max(),
+            (_, false) => limits.min(),
         };
-        farthest.unwrap_or(current)
+        selected.unwrap_or(current)
     }
 }
 

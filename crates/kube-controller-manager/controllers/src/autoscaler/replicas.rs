@@ -77,7 +77,6 @@ impl CurrentUsage {
 
 /// Converts to milli-units, rounding up. Quantities have nano precision, and the limit of 10^24 keeps sums from
 /// overflowing.
-#[allow(clippy::cast_possible_truncation)]
 pub(super) fn milli(value: f64) -> i128 {
     ((value.clamp(-1e24, 1e24) * 1e9).round() / 1e6).ceil() as i128
 }
@@ -152,9 +151,7 @@ pub(super) fn propose(
 }
 
 pub(super) fn ceil(ratio: f64, pods: usize) -> i32 {
-    #[allow(clippy::cast_possible_truncation, clippy::cast_precision_loss)]
-    let wanted = (ratio * pods as f64).ceil().min(f64::from(i32::MAX)) as i32;
-    wanted
+    (ratio * pods as f64).ceil().min(f64::from(i32::MAX)) as i32
 }
 
 #[cfg(test)]

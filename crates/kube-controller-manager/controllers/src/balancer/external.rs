@@ -29,8 +29,7 @@ fn is_external(entry: &ManagedFieldsEntry) -> bool {
 ///
 /// An address outside the pool is not enough: it may be left over from an earlier pool, and must then be replaced.
 pub(super) fn is_assigned(service: &Service, pool: &[super::Range]) -> bool {
-    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    ingress.is_some_and(|ingress| !ingress.is_empty())
+    super::has_ingress(service)
         && service.metadata.managed_fields.iter().flatten().any(is_external)
         && !super::ingress(service).iter().any(|address| pool.iter().any(|range| range.contains(address)))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 
-use super::is_managed;
+use super::{has_ingress, is_managed};
 use crate::meta::after_seconds;
 use crate::plan::{Plan, reference, warning};
 
@@ -17,11 +17,6 @@ const MESSAGE: &str = "No controller has assigned an address, and the built-in l
 /// Whether the Service waits for the default load balancer, and no controller has started to work on it.
 pub fn is_unclaimed(service: &Service) -> bool {
     is_managed(service) && !has_ingress(service) && service.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
-}
-
-fn has_ingress(service: &Service) -> bool {
-    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    ingress.is_some_and(|ingress| !ingress.is_empty())
 }
 
 /// Warns about an unclaimed Service, unless one of `services` shows that another load balancer is installed.

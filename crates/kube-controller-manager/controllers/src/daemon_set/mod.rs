@@ -3,7 +3,7 @@
 //! Pods are pinned to their node by a node affinity on `metadata.name`, and go through the scheduler. `placement`
 //! decides which nodes need a pod, and `update` replaces the pods of older templates.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     view.write_status(&mut plan);
     pods::await_availability(&claimed.mine, view.min_ready_seconds(), now, &mut plan);
     view.place(backoff, &mut plan);
-    view.update(&mut plan);
+    view.update();
     view.write_changes(&mut plan);
     plan.ops.extend(clean_up(&history.mine, &current, &claimed.mine, spec.revision_history_limit.unwrap_or(10)));
     plan
@@ -163,16 +163,12 @@ impl<'a> DaemonSetSync<'a> {
                 pods.iter().filter(|pod| !pod.deleting()).for_each(|pod| self.changes.delete(pod));
             }
         }
-        let known: HashMap<&str, ()> = self.nodes.iter().map(|node| (node.name(), ())).collect();
-        let unscheduled: Vec<&Arc<Pod>> = self
-            .by_node
-            .iter()
-            .filter(|(node, _)| !known.contains_key(node.as_str()))
-            .flat_map(|(_, pods)| pods.iter().copied())
-            .filter(|pod| pods::node_name(pod).is_empty())
-            .collect();
         // Deletes unbound pods whose node is gone. The pod garbage collector deletes the bound ones.
-        unscheduled.into_iter().filter(|pod| !pod.deleting()).for_each(|pod| self.changes.delete(pod));
+        let known: HashSet<&str> = self.nodes.iter().map(|node| node.name()).collect();
+        for (_, pods) in self.by_node.iter().filter(|(node, _)| !known.contains(node.as_str())) {
+            let unbound = pods.iter().filter(|pod| pods::node_name(pod).is_empty() && !pod.deleting());
+            unbound.for_each(|pod| self.changes.delete(pod));
+        }
     }
 
     fn prune_node(&mut self, node: &str, pods: &[&'a Arc<Pod>], backoff: &mut Backoff, plan: &mut Plan) {
@@ -218,24 +214,13 @@ impl<'a> DaemonSetSync<'a> {
     }
 
     fn write_changes(mut self, plan: &mut Plan) {
-        let about = reference(self.set);
-        for pod in self.changes.delete.into_values().take(BURST_REPLICAS) {
-            plan.push(
-                Op::delete(pod.as_ref())
-                    .independent()
-                    .on_success(normal(&about, "SuccessfulDelete", "Deleted pod: {name}"))
-                    .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}")),
-            );
-        }
+        let deleted = self.changes.delete.into_values().take(BURST_REPLICAS);
+        plan.ops.extend(deleted.map(|pod| pods::delete(pod, self.set).independent()));
         // Slow start stops at the first failure, so the order is rotated to keep one node from blocking the others.
         let turn = (self.now.subsec_millisecond().unsigned_abs() as usize).checked_rem(self.changes.create.len());
         self.changes.create.rotate_left(turn.unwrap_or(0));
         for node in self.changes.create.into_iter().take(BURST_REPLICAS) {
-            plan.push(
-                Op::create(&placement::pod_for(self.set, &node, &self.hash))
-                    .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))
-                    .on_failure(warning(&about, "FailedCreate", "Error creating: {error}")),
-            );
+            plan.push(pods::create(&placement::pod_for(self.set, &node, &self.hash), self.set));
         }
     }
 

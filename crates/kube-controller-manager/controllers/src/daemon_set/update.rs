@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::{DaemonSetSync, placement};
 use crate::meta::{Meta, Round, scaled_value};
-use crate::plan::Plan;
 use crate::pods;
 
 /// The new and the old pod of one node, not counting terminating pods. Duplicates are removed by `place` first.
@@ -33,7 +32,7 @@ impl<'a> DaemonSetSync<'a> {
         if count == 0 && self.max_surge() == 0 { 1 } else { count }
     }
 
-    pub(super) fn update(&mut self, _plan: &mut Plan) {
+    pub(super) fn update(&mut self) {
         if self.rolling().is_none() {
             return;
         }

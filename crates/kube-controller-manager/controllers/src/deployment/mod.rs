@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::controller_ref::claim;
 use crate::meta::{Meta, Round, scaled_value};
-use crate::plan::{Event, Failure, Op, Plan, normal, reference, warning};
+use crate::plan::{Failure, Op, Plan, reference, warning};
 use crate::{pods, selector};
 
 mod rollback;
@@ -67,7 +67,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     }
     rollout.sync_paused_condition();
     let paused = spec.paused == Some(true);
-    let recreate = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
+
     if !paused && let Some(back) = rollback::requested_rollback(deployment, &claimed.mine) {
         rollout.plan.push(back);
     } else if paused || rollout.is_scaling() {
@@ -77,12 +77,16 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
             rollout.clean_up();
         }
         rollout.write_status_only();
-    } else if recreate {
+    } else if uses_recreate(deployment) {
         rollout.recreate(observed);
     } else {
         rollout.roll(observed);
     }
     rollout.plan
+}
+
+pub fn uses_recreate(deployment: &Deployment) -> bool {
+    deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate")
 }
 
 fn reject_empty_selector(deployment: &Deployment) -> Plan {
@@ -161,18 +165,14 @@ impl<'a> Rollout<'a> {
         }
         self.write_rollout_status();
     }
-
-    fn event(&mut self, reason: &'static str, message: String) -> Event {
-        normal(&reference(self.deployment), reason, message)
-    }
 }
 
 /// Resolves maxSurge and maxUnavailable. If both are zero the rollout could not proceed, so one pod may be unavailable.
 fn limits(deployment: &Deployment, replicas: i32) -> (i32, i32) {
-    let strategy = deployment.spec.strategy.as_ref();
-    if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate") {
+    if uses_recreate(deployment) {
         return (0, 0);
     }
+    let strategy = deployment.spec.strategy.as_ref();
     let rolling = strategy.and_then(|strategy| strategy.rolling_update.clone()).unwrap_or_default();
     let surge = rolling.max_surge.map_or(0, |value| scaled_value(&value, replicas, Round::Up));
     let unavailable = rolling.max_unavailable.map_or(0, |value| scaled_value(&value, replicas, Round::Down));

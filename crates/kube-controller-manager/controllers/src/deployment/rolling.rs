@@ -4,25 +4,20 @@
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
-use super::sets::{DESIRED_REPLICAS, MAX_REPLICAS, available, mark_scale, replicas};
-use super::{Rollout, sets};
+use super::sets::{MAX_REPLICAS, available, mark_scale, replicas};
+use super::{Rollout, sets, uses_recreate};
 use crate::meta::Meta;
-use crate::plan::Op;
+use crate::plan::{Op, normal, reference};
 
 impl Rollout<'_> {
     /// Whether the Deployment was scaled: an active ReplicaSet has another `desired-replicas` annotation.
     pub(super) fn is_scaling(&self) -> bool {
-        self.all().filter(|set| replicas(set) > 0).any(|set| {
-            let desired = set.annotation(DESIRED_REPLICAS).and_then(|number| number.parse::<i32>().ok());
-            desired.is_some_and(|desired| desired != self.replicas)
-        })
+        self.all().any(|set| replicas(set) > 0 && desired(set).is_some_and(|desired| desired != self.replicas))
     }
 
     /// How many replicas the new set may have now, given that it has `current`.
     pub(super) fn new_set_replicas(&self, current: i32) -> i32 {
-        let recreate =
-            self.deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
-        if recreate {
+        if uses_recreate(self.deployment) {
             return self.replicas;
         }
         let total = self.total_replicas();
@@ -66,7 +61,7 @@ impl Rollout<'_> {
         if target != current {
             let direction = if target > current { "up" } else { "down" };
             let message = format!("Scaled {direction} replica set {} from {current} to {target}", set.name());
-            op = op.on_success(self.event("ScalingReplicaSet", message));
+            op = op.on_success(normal(&reference(self.deployment), "ScalingReplicaSet", message));
         }
         self.plan.push(op);
         (set, target != current)
@@ -80,68 +75,44 @@ impl Rollout<'_> {
     }
 
     pub(super) fn scale_down_all_old(&mut self) -> bool {
-        let active: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
-        active.into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
+        self.active_old().into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
     }
 
     /// Shrinks the old sets: first replicas that are not available anyway, then as many as availability allows.
-    pub(super) fn shrink_old(&mut self) -> bool {
-        if self.old.iter().all(|set| replicas(set) == 0) {
-            return false;
-        }
-        let Some(new) = &self.new else { return false };
+    pub(super) fn shrink_old(&mut self) {
+        let Some(new) = &self.new else { return };
         let min_available = self.replicas - self.max_unavailable;
         let new_unavailable = replicas(new) - available(new);
         let max_down = self.total_replicas() - min_available - new_unavailable;
-        if max_down <= 0 {
-            return false;
+        if max_down > 0 {
+            self.scale_down_old(max_down, |set| replicas(set) - available(set));
+            self.scale_down_old(self.all().map(available).sum::<i32>() - min_available, replicas);
         }
-        let cleaned = self.drop_unhealthy(max_down);
-        let shrunk = self.drop_healthy(min_available);
-        cleaned || shrunk
     }
 
-    fn oldest_first(&self) -> Vec<usize> {
-        let mut order: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
+    /// Returns the indexes of the old ReplicaSets that have replicas.
+    fn active_old(&self) -> Vec<usize> {
+        (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect()
+    }
+
+    /// Removes up to `budget` replicas from the old ReplicaSets, oldest first, and at most `removable` from each.
+    fn scale_down_old(&mut self, mut budget: i32, removable: fn(&ReplicaSet) -> i32) {
+        let mut order = self.active_old();
         order.sort_by_key(|index| (self.old[*index].created(), self.old[*index].name().to_owned()));
-        order
-    }
-
-    fn drop_unhealthy(&mut self, max: i32) -> bool {
-        let mut left = max;
-        for index in self.oldest_first() {
-            let (size, healthy) = (replicas(&self.old[index]), available(&self.old[index]));
-            let drop = left.min(size - healthy);
-            if drop > 0 {
-                self.scale_old(index, size - drop);
-                left -= drop;
+        for index in order {
+            let count = budget.min(removable(&self.old[index]));
+            if count > 0 {
+                self.scale_old(index, replicas(&self.old[index]) - count);
+                budget -= count;
             }
         }
-        left < max
-    }
-
-    fn drop_healthy(&mut self, min_available: i32) -> bool {
-        let mut left = self.all().map(available).sum::<i32>() - min_available;
-        let start = left;
-        for index in self.oldest_first() {
-            let size = replicas(&self.old[index]);
-            let drop = left.min(size);
-            if drop > 0 {
-                self.scale_old(index, size - drop);
-                left -= drop;
-            }
-        }
-        start > 0 && left < start
     }
 
     /// Applies a change of the Deployment's replicas. A single active ReplicaSet gets all of them, and a finished
     /// rollout empties the old ones. During a rolling update, all are scaled proportionally, to spread the risk.
     pub(super) fn scale_all(&mut self) {
         if let Some(single) = self.active_or_latest() {
-            match single {
-                SetRef::New => self.scale_new(self.replicas),
-                SetRef::Old(index) => self.scale_old(index, self.replicas),
-            };
+            self.scale(single, self.replicas);
             return;
         }
         let saturated = self.new.as_ref().is_some_and(|new| {
@@ -149,15 +120,14 @@ impl Rollout<'_> {
         });
         if saturated {
             self.scale_down_all_old();
-        } else if self.deployment.spec.strategy.as_ref().and_then(|s| s.type_.as_deref()) != Some("Recreate") {
+        } else if !uses_recreate(self.deployment) {
             self.scale_proportionally();
         }
     }
 
     fn active_or_latest(&self) -> Option<SetRef> {
-        let active: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
         let new_active = self.new.as_ref().is_some_and(|new| replicas(new) > 0);
-        match (active.as_slice(), new_active) {
+        match (self.active_old().as_slice(), new_active) {
             ([], _) if self.new.is_some() => Some(SetRef::New),
             ([], _) => {
                 let latest = (0..self.old.len()).max_by_key(|index| self.old[*index].created())?;
@@ -169,8 +139,7 @@ impl Rollout<'_> {
     }
 
     fn scale_proportionally(&mut self) {
-        let mut members: Vec<SetRef> =
-            (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).map(SetRef::Old).collect();
+        let mut members = Vec::from_iter(self.active_old().into_iter().map(SetRef::Old));
         if self.new.as_ref().is_some_and(|new| replicas(new) > 0) {
             members.push(SetRef::New);
         }
@@ -196,11 +165,15 @@ impl Rollout<'_> {
             *first = (*first + to_add - added).max(0);
         }
         for (which, size) in members.into_iter().zip(sizes) {
-            match which {
-                SetRef::New => self.scale_new(size),
-                SetRef::Old(index) => self.scale_old(index, size),
-            };
+            self.scale(which, size);
         }
+    }
+
+    fn scale(&mut self, which: SetRef, target: i32) {
+        match which {
+            SetRef::New => self.scale_new(target),
+            SetRef::Old(index) => self.scale_old(index, target),
+        };
     }
 
     fn set(&self, which: SetRef) -> &ReplicaSet {

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Rollout;
 use crate::meta::{Meta, controller_reference};
-use crate::plan::{Op, reference, warning};
+use crate::plan::{Op, normal, reference, warning};
 use crate::{hash, template};
 
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -91,7 +91,7 @@ impl Rollout<'_> {
         let number = new.annotation(REVISION).map(str::to_owned);
         let name = new.name().to_owned();
         if changed {
-            self.update_new_set();
+            self.plan.push(Op::update(&*new));
         }
         self.show_revision(number);
         if self.has_deadline() {
@@ -109,12 +109,6 @@ impl Rollout<'_> {
 
     fn note_created(&mut self, name: &str) {
         self.progress("True", "NewReplicaSetCreated", format!("Created new replica set \"{name}\""));
-    }
-
-    fn update_new_set(&mut self) {
-        if let Some(new) = &self.new {
-            self.plan.push(Op::update(new));
-        }
     }
 
     fn show_revision(&mut self, number: Option<String>) {
@@ -138,7 +132,7 @@ impl Rollout<'_> {
         let mut create = Op::create(&set).on_failure(failed);
         if count > 0 {
             let message = format!("Scaled up replica set {} from 0 to {count}", set.name());
-            create = create.on_success(self.event("ScalingReplicaSet", message));
+            create = create.on_success(normal(&reference(self.deployment), "ScalingReplicaSet", message));
         }
         // Unlike upstream, the status is written with its `Available` condition even if this create fails.
         self.plan.push(create);

@@ -1,6 +1,6 @@
 //! Counting terminated pods, each exactly once.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
@@ -18,23 +18,15 @@ const MAX_UNCOUNTED: usize = 500;
 impl JobSync<'_> {
     /// Step 3: moves uncounted pods that have lost their finalizer, or are gone, into the counters.
     pub(super) fn count_settled(&mut self) {
-        let held: HashMap<&str, ()> =
-            self.pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).map(|pod| (pod.uid(), ())).collect();
-        let settled = |uids: &BTreeSet<String>| -> Vec<String> {
-            uids.iter().filter(|uid| !held.contains_key(uid.as_str())).cloned().collect()
-        };
-        let (succeeded, failed) = (settled(&self.uncounted_succeeded), settled(&self.uncounted_failed));
-        succeeded.iter().for_each(|uid| {
-            self.uncounted_succeeded.remove(uid);
-        });
-        failed.iter().for_each(|uid| {
-            self.uncounted_failed.remove(uid);
-        });
-        if !self.indexed() && !succeeded.is_empty() {
-            *self.status.succeeded.get_or_insert_default() += size(succeeded.len());
+        let tracked: HashSet<&str> =
+            self.pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).map(|pod| pod.uid()).collect();
+        let [succeeded, failed] = [&mut self.uncounted_succeeded, &mut self.uncounted_failed]
+            .map(|uids| size(uids.extract_if(.., |uid| !tracked.contains(uid.as_str())).count()));
+        if !self.indexed() && succeeded > 0 {
+            *self.status.succeeded.get_or_insert_default() += succeeded;
         }
-        if !failed.is_empty() {
-            *self.status.failed.get_or_insert_default() += size(failed.len());
+        if failed > 0 {
+            *self.status.failed.get_or_insert_default() += failed;
         }
     }
 

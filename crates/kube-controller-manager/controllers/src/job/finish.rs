@@ -62,9 +62,8 @@ impl JobSync<'_> {
     }
 
     fn failure(&mut self) -> Option<(&'static str, String)> {
-        let verdicts =
-            self.pods.iter().filter(|pod| !super::is_untracked_and_deleted(pod)).map(|pod| self.failure_action(pod));
-        let failing = verdicts.into_iter().find_map(|failure_action| match failure_action {
+        let mut pods = self.pods.iter().filter(|pod| !super::is_untracked_and_deleted(pod));
+        let failing = pods.find_map(|pod| match self.failure_action(pod) {
             FailureAction::FailJob(why) => Some(why),
             _ => None,
         });

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, EnvVar, EnvVarSource, ObjectFi
 use super::{COMPLETION_INDEX, JobSync, TRACKING_FINALIZER, indexes, size, untrack};
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::JOB_PODS_CREATED;
-use crate::plan::{Guard, Op, Target, normal, reference, warning};
+use crate::plan::{Guard, Op, Target};
 use crate::pods;
 
 const MAX_CHANGES_PER_SYNC: usize = 500;
@@ -133,13 +133,7 @@ impl JobSync<'_> {
     }
 
     fn delete(&mut self, victims: &[Arc<Pod>]) {
-        let about = reference(self.job);
-        let ops = victims.iter().map(|pod| {
-            Op::delete(pod.as_ref())
-                .on_success(normal(&about, "SuccessfulDelete", "Deleted pod: {name}"))
-                .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}"))
-        });
-        self.plan.ops.extend(ops);
+        self.plan.ops.extend(victims.iter().map(|pod| pods::delete(pod, self.job)));
     }
 
     /// Creates one pod. `failed` is the pod that it replaces.
@@ -150,7 +144,7 @@ impl JobSync<'_> {
             give_index(&mut pod, self.job.name(), index);
             self.annotate_failure_counts(&mut pod, failed);
         }
-        let about = reference(self.job);
+
         let reason = match (self.failed(), self.spec.pod_replacement_policy.as_deref()) {
             (0, _) => "new",
             (_, Some("Failed")) => "recreate_failed",
@@ -158,12 +152,10 @@ impl JobSync<'_> {
         };
         let made = JOB_PODS_CREATED.of(1).with("reason", reason);
         // The pods of a deleted Job disappear uncounted, so a stale Job cache would run finished work again.
-        Op::create(&pod)
+        pods::create(&pod, self.job)
             .guarded(Guard::Alive { target: Target::of(self.job), uid: self.job.uid().to_owned() })
             .counted([made.clone().with("status", "succeeded")])
             .else_counted([made.with("status", "failed")])
-            .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))
-            .on_failure(warning(&about, "FailedCreate", "Error creating: {error}"))
     }
 }
 

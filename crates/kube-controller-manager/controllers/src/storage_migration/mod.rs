@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
 use crate::meta::{Meta, after_seconds, time};
-use crate::plan::{Kind, Op, PatchType, Plan, Target};
+use crate::plan::{Op, PatchType, Plan, Target};
 
 const RUNNING: &str = "Running";
 const SUCCEEDED: &str = "Succeeded";
@@ -57,7 +57,7 @@ pub fn checkpoint(migration: &Migration) -> Option<u64> {
 
 /// Returns the address of a resource's CRD.
 pub fn crd_target(name: &str) -> Target {
-    Target { kind: Kind::of::<CustomResourceDefinition>(), namespace: None, name: name.to_owned() }
+    Target::named::<CustomResourceDefinition>(None, name)
 }
 
 /// Returns a CRD's storage version if it is served. A patch in another version could lose fields in the conversion.
@@ -104,7 +104,7 @@ fn start(migration: &Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
 pub fn record_checkpoint(migration: &Migration, resource_version: u64) -> Plan {
     let mut migration = migration.clone();
     migration.status.get_or_insert_default().resource_version = Some(resource_version.to_string());
-    Plan { ops: vec![Op::update_status(&migration)], ..Plan::default() }
+    Op::update_status(&migration).into()
 }
 
 /// Reports how many objects are done, and an error that will be retried.

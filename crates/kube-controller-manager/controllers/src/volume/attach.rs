@@ -22,6 +22,7 @@ use serde_json::json;
 
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::{FORCED_DETACHES, Sample};
+use crate::node_lifecycle::is_ready;
 use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
@@ -75,8 +76,7 @@ impl Unneeded {
 
 /// Returns the names of the PVs that a pod needs and is entitled to.
 pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let claims = volumes.filter_map(|volume| {
+    let claims = pods::volumes(pod).filter_map(|volume| {
         let claim = cluster.claim(pod.namespace(), &claim_of(pod, volume)?)?;
         let is_owned = claim.meta().owner_references.iter().flatten().any(|owner| owner.uid == pod.uid());
         // A recreated or restored PVC can name a PV that belongs to another PVC.
@@ -101,8 +101,7 @@ fn needs_volumes(pod: &Pod) -> bool {
 
 /// Returns a pod's migrated in-tree volumes, as PVs without a name. The kubelet reports those that cannot be translated.
 pub fn inline_volumes(pod: &Pod) -> impl Iterator<Item = Arc<PersistentVolume>> {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let specs = volumes.filter_map(|volume| csi_translation::inline(volume, pod.namespace()).ok()?);
+    let specs = pods::volumes(pod).filter_map(|volume| csi_translation::inline(volume, pod.namespace()).ok()?);
     specs.map(|spec| Arc::new(PersistentVolume { spec: Some(spec), ..PersistentVolume::default() }))
 }
 
@@ -221,13 +220,10 @@ impl<'a> Attached<'a> {
 
     /// Returns when a volume that has been unneeded `since` may be detached, or `None` if the Node has to change first.
     fn due(&self, node: Option<&Node>, may_force: bool, since: Timestamp) -> Option<Timestamp> {
-        let mut conditions =
-            node.iter().flat_map(|node| &node.status).flat_map(|status| status.conditions.iter().flatten());
-        let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
         if !self.is_in_use || node.is_some_and(is_out_of_service) {
             return Some(since);
         }
-        (may_force && !is_ready).then(|| after_seconds(since, UNMOUNT_SECONDS))
+        (may_force && !node.is_some_and(is_ready)).then(|| after_seconds(since, UNMOUNT_SECONDS))
     }
 }
 

@@ -38,8 +38,7 @@ pub struct Observed<'a> {
 pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool) -> Plan {
     let mut plan = Plan::default();
     if let Some(op) = migration::annotate_claim(claim) {
-        plan.push(op);
-        return plan;
+        return op.into();
     }
     let named = volume_name(claim);
     let volume = observed.volumes.iter().find(|volume| !named.is_empty() && volume.name() == named);

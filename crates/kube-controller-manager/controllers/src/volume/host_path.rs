@@ -63,15 +63,12 @@ pub fn reclaim(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>)
     directory(volume)?;
     let is_due = directory_to_delete(volume, claim).is_some();
     let keeps_data = policy(volume) != "Delete" || (volume.deleting() && phase(volume) == "Available");
-    let mut plan = Plan::default();
     if volume.has_finalizer(IN_TREE_FINALIZER) && (is_due || keeps_data) {
         let mut changed = volume.clone();
         changed.metadata.finalizers.get_or_insert_default().retain(|name| name != IN_TREE_FINALIZER);
-        plan.push(Op::update(&changed));
-    } else if is_due && !volume.deleting() {
-        plan.push(Op::delete_unchanged(volume));
+        return Some(Op::update(&changed).into());
     }
-    Some(plan).filter(|plan| !plan.is_empty())
+    (is_due && !volume.deleting()).then(|| Op::delete_unchanged(volume).into())
 }
 
 #[cfg(test)]

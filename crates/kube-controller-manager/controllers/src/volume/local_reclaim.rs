@@ -20,7 +20,7 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, no
     let usual = release::plan(volume, claim);
     let mut plan = Plan::default();
     if !local_volumes::is_provisioned(volume) {
-        return if volume.has_finalizer(FINALIZER) { update(&with_finalizer(volume, false)) } else { usual };
+        return if volume.has_finalizer(FINALIZER) { Op::update(&with_finalizer(volume, false)).into() } else { usual };
     }
     let claim_uid = claim_ref(volume).and_then(|of| of.uid.as_deref()).filter(|uid| !uid.is_empty());
     let has_lost_claim = claim_uid.is_some() && claim.map(Meta::uid) != claim_uid;
@@ -28,7 +28,7 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, no
         // The restored PVC has a new UID too, and may not exist yet.
         let mut reserved = created(volume.clone());
         reserved.spec.get_or_insert_default().claim_ref.get_or_insert_default().uid = None;
-        return update(&reserved);
+        return Op::update(&reserved).into();
     }
     if usual.ops.iter().any(|op| !op.is_delete()) || (phase(volume) == "Pending" && !volume.deleting()) {
         return usual;
@@ -42,12 +42,12 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, no
         };
         let wanted = with_finalizer(volume, holds && policy(volume) == "Delete");
         let wanted = if is_held == Some(true) { created(wanted) } else { wanted };
-        return if wanted == *volume { usual } else { update(&wanted) };
+        return if wanted == *volume { usual } else { Op::update(&wanted).into() };
     }
     let (about, name) = (reference(volume), node_name(volume).unwrap_or_default());
     if node.is_some() && is_held != Some(false) {
         if !volume.has_finalizer(FINALIZER) && !volume.deleting() {
-            return update(&with_finalizer(volume, true));
+            return Op::update(&with_finalizer(volume, true)).into();
         }
         let note = if is_held.is_none() { "; its kubelet must be upgraded first" } else { "" };
         plan.events.push(normal(&about, "VolumeDelete", format!("Waiting for node {name} to delete the data{note}")));
@@ -83,12 +83,6 @@ fn with_finalizer(volume: &PersistentVolume, is_wanted: bool) -> PersistentVolum
         all.extend(is_wanted.then(|| FINALIZER.to_owned()));
     }
     changed
-}
-
-fn update(volume: &PersistentVolume) -> Plan {
-    let mut plan = Plan::default();
-    plan.push(Op::update(volume));
-    plan
 }
 
 #[cfg(test)]

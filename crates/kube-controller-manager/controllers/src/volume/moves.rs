@@ -37,8 +37,7 @@ pub fn plan(source: &PersistentVolume, observed: &Observed, now: Timestamp) -> O
     let state = Move::of(source).and_then(Result::ok).filter(|_| local_volumes::is_provisioned(source));
     let Some(state) = state.filter(|state| matches!(state.phase, Phase::Paused | Phase::Switching)) else {
         source.annotation(DEADLINE)?;
-        plan.push(Op::update(&annotated(source, DEADLINE, None)));
-        return Some(plan);
+        return Some(Op::update(&annotated(source, DEADLINE, None)).into());
     };
     // A deadline far ahead comes from a leader whose clock was wrong.
     let (renewed, limit) = (now.checked_add(TAKEOVER_AFTER).ok()?, now.checked_add(TAKEOVER_AFTER * 2).ok()?);

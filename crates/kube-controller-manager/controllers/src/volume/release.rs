@@ -7,14 +7,13 @@ use local_volumes::limited::PROVISIONER as LIMITED;
 use super::{metrics, migration};
 use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
-use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};
+use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 
 /// `claim` is the PVC with the name in the PV's `claimRef`, if it exists.
 pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) -> Plan {
     let mut plan = Plan::default();
     if let Some(op) = migration::annotate_volume(volume) {
-        plan.push(op);
-        return plan;
+        return op.into();
     }
     let Some(of) = claim_ref(volume).filter(|of| of.uid.as_deref().is_some_and(|uid| !uid.is_empty())) else {
         set_phase(volume, "Available", None, &mut plan);
@@ -63,11 +62,7 @@ fn unbind(volume: &PersistentVolume, plan: &mut Plan) {
 
 fn release(volume: &PersistentVolume, plan: &mut Plan) {
     let of = claim_ref(volume).cloned().unwrap_or_default();
-    let target = Target {
-        kind: Kind::of::<PersistentVolumeClaim>(),
-        namespace: of.namespace,
-        name: of.name.unwrap_or_default(),
-    };
+    let target = Target::named::<PersistentVolumeClaim>(of.namespace.as_deref(), &of.name.unwrap_or_default());
     // The PVC may not be in the cache yet.
     let gone = Guard::Absent { target, uid: of.uid.unwrap_or_default() };
     reclaim(volume, Some(gone), plan);

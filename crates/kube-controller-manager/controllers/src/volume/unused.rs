@@ -57,8 +57,7 @@ pub fn remove(claim: &PersistentVolumeClaim) -> Plan {
 
 /// Unscheduled and terminating pods count. Pods that have succeeded or failed do not.
 fn references(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let mut own = volumes.filter(|volume| volume.ephemeral.is_none() || claim.controlled_by(pod.uid()));
+    let mut own = pods::volumes(pod).filter(|volume| volume.ephemeral.is_none() || claim.controlled_by(pod.uid()));
     !pods::is_terminal(pod) && own.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
 }
 

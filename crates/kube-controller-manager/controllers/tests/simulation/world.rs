@@ -49,14 +49,14 @@ impl World {
         Some(serde_json::from_value(object.clone()).expect("the right type"))
     }
 
-    pub fn put<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(&mut self, object: &K) {
+    pub fn put<K: Metadata<Ty = ObjectMeta> + Serialize>(&mut self, object: &K) {
         let op = Op::create(object);
         assert!(self.write(&op), "{} exists already", op.target.name);
     }
 
     pub fn edit<K>(&mut self, name: &str, edit: impl FnOnce(&mut K))
     where
-        K: Resource + Metadata<Ty = ObjectMeta> + Serialize + DeserializeOwned,
+        K: Metadata<Ty = ObjectMeta> + Serialize + DeserializeOwned,
     {
         let mut object: K = self.get(name).expect("it exists");
         edit(&mut object);
