@@ -8,23 +8,23 @@ use anyhow::Context;
 use parking_lot::Mutex;
 
 /// CAs by signer name.
-pub type Authorities = HashMap<&'static str, Arc<Authority>>;
+pub type SigningCas = HashMap<&'static str, Arc<SigningCa>>;
 
 /// A CA whose files are read for each signature, so that they can be replaced at any time.
 #[derive(Debug)]
-pub struct Authority {
+pub struct SigningCa {
     /// The paths of the certificate and the key.
     files: Option<(PathBuf, PathBuf)>,
     last: Mutex<Arc<pki::Authority>>,
 }
 
-impl From<pki::Authority> for Authority {
+impl From<pki::Authority> for SigningCa {
     fn from(fixed: pki::Authority) -> Self {
         Self { files: None, last: Mutex::new(fixed.into()) }
     }
 }
 
-impl Authority {
+impl SigningCa {
     fn open(cert: &Path, key: &Path) -> anyhow::Result<Self> {
         Ok(Self { files: Some((cert.to_owned(), key.to_owned())), ..load(cert, key)?.into() })
     }
@@ -86,8 +86,8 @@ pub struct Args {
 }
 
 impl Args {
-    pub fn load(&self) -> anyhow::Result<Authorities> {
-        let mut all = Authorities::new();
+    pub fn load(&self) -> anyhow::Result<SigningCas> {
+        let mut all = SigningCas::new();
         for (signer, cert, key) in [
             ("kubernetes.io/kube-apiserver-client", &self.kube_apiserver_client_cert, &self.kube_apiserver_client_key),
             ("kubernetes.io/kube-apiserver-client-kubelet", &self.kubelet_client_cert, &self.kubelet_client_key),
@@ -97,7 +97,7 @@ impl Args {
             if let Some((cert, key)) = cert.as_ref().zip(key.as_ref()).or(self.cert.as_ref().zip(self.key.as_ref())) {
                 all.insert(
                     signer,
-                    Arc::new(Authority::open(cert, key).with_context(|| {
+                    Arc::new(SigningCa::open(cert, key).with_context(|| {
                         format!("failed to load the CA of signer {signer} (--cluster-signing-*-file)")
                     })?),
                 );
@@ -118,14 +118,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_is_replaced_once_both_of_its_files_are() -> anyhow::Result<()> {
+    fn a_ca_is_reloaded_once_both_of_its_files_are_replaced() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
         let (cert, key) = (dir.path().join("ca.crt"), dir.path().join("ca.key"));
         let made = |name| pki::Authority::create(name, jiff::Timestamp::now());
         let (old, new) = (made("old")?, made("new")?);
         std::fs::write(&cert, &old.cert_pem)?;
         std::fs::write(&key, &old.key_pem)?;
-        let authority = Authority::open(&cert, &key)?;
+        let authority = SigningCa::open(&cert, &key)?;
         std::fs::write(&cert, &new.cert_pem)?;
         assert_eq!(authority.current().cert_pem().trim(), old.cert_pem.trim());
         std::fs::write(&key, &new.key_pem)?;

@@ -16,7 +16,7 @@ use controllers::autoscaler::{
     CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, action, plan, scale_unreadable,
 };
 use controllers::meta::Meta;
-use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS, COMPUTATION_DURATION, Sample};
+use controllers::metrics::{AUTOSCALING_DURATION, COMPUTATION_DURATION, HPA_RECONCILIATIONS, Sample};
 use controllers::plan::{EventType, Plan, Target, Verb};
 use features::{Features, Gate};
 use jiff::{SignedDuration, Timestamp};
@@ -31,11 +31,11 @@ use crate::label_index::LabelIndex;
 use crate::request::{self, error_message};
 use crate::samples::Samples;
 use crate::scale;
-use crate::work::{Clock, Work};
+use crate::work::{Clock, WorkQueue};
 
-const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
-const CUSTOM_METRICS: &str = "/apis/custom.metrics.k8s.io";
-const EXTERNAL_METRICS: &str = "/apis/external.metrics.k8s.io/v1beta1";
+const RESOURCE_METRICS_API: &str = "/apis/metrics.k8s.io/v1beta1";
+const CUSTOM_METRICS_API: &str = "/apis/custom.metrics.k8s.io";
+const EXTERNAL_METRICS_API: &str = "/apis/external.metrics.k8s.io/v1beta1";
 
 pub struct Autoscalers {
     pub executor: Executor,
@@ -58,7 +58,7 @@ pub struct HpaState {
 }
 
 /// Queues an HPA unless only its status changed. The metrics would be the same, and the scale-up would be repeated.
-pub fn watch(informers: &mut Informers, work: &Work) {
+pub fn watch(informers: &mut Informers, work: &WorkQueue) {
     let work = work.clone();
     informers.autoscalers.on_change(move |change| {
         if !matches!(change, Change::Updated { old, new } if old.spec == new.spec) {
@@ -74,7 +74,7 @@ impl Autoscalers {
             return Outcome::Done;
         };
         let started = Instant::now();
-        let (plan, action) = match self.scaled(&hpa).await {
+        let (plan, action) = match self.read_scale(&hpa).await {
             Ok((target, scale)) => match self.decide(&key, &hpa, &target, scale).await {
                 Some(decided) => decided,
                 None => return Outcome::Retry,
@@ -83,14 +83,14 @@ impl Autoscalers {
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
         let has_problem = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
-        let is_wrong = plan.events.iter().any(|event| event.reason.contains("Selector"));
-        let error = match (is_wrong, has_problem) {
+        let has_selector_error = plan.events.iter().any(|event| event.reason.contains("Selector"));
+        let error = match (has_selector_error, has_problem) {
             (true, _) => "spec",
             (_, true) => "internal",
             _ => "none",
         };
-        for sample in [AUTOSCALINGS.of(1), AUTOSCALING_DURATION.of(started.elapsed().as_secs_f64())] {
-            self.samples.take(&sample.with("action", action).with("error", error));
+        for sample in [HPA_RECONCILIATIONS.of(1), AUTOSCALING_DURATION.of(started.elapsed().as_secs_f64())] {
+            self.samples.record(&sample.with("action", action).with("error", error));
         }
         // An autoscaler whose status cannot be written is not synced more often than usual.
         Outcome::After(plan.requeue_after.filter(|_| !failed).map_or(self.period, |after| after.min(self.period)))
@@ -107,8 +107,8 @@ impl Autoscalers {
         let number = |value: &Value| value["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or_default();
         let read = Scale { wanted: number(&scale["spec"]), current: number(&scale["status"]) };
         let selector = &scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
-        let (pods, selecting_hpas, before) = self.select(key, selector);
-        let (usage, custom, took) = &self.read(hpa, selector).await;
+        let (pods, selecting_hpas, before) = self.select_pods(key, selector);
+        let (usage, custom, took) = &self.fetch_metrics(hpa, selector).await;
         let (pods, selecting_hpas, tolerance, warm_up) = (&pods, &selecting_hpas, self.tolerance, self.warm_up);
         let observed = Observed {
             scale: &read,
@@ -128,7 +128,7 @@ impl Autoscalers {
                 return None;
             }
             scale["spec"]["replicas"] = replicas.into();
-            match self.write(target, scale).await {
+            match self.update_scale(target, scale).await {
                 Ok(()) => {}
                 Err(kube::Error::Api(status)) if status.code == 409 => return None,
                 Err(error) => {
@@ -140,9 +140,9 @@ impl Autoscalers {
         }
         self.known.lock().entry(key.clone()).and_modify(|known| known.history = history);
         for (counted, took) in decision.plan.samples.iter().zip(took) {
-            self.samples.take(counted);
+            self.samples.record(counted);
             self.samples
-                .take(&Sample { labels: counted.labels.clone(), ..COMPUTATION_DURATION.of(took.as_secs_f64()) });
+                .record(&Sample { labels: counted.labels.clone(), ..COMPUTATION_DURATION.of(took.as_secs_f64()) });
         }
         Some((decision.plan, action(read.wanted, decision.replicas.unwrap_or(read.wanted))))
     }
@@ -156,7 +156,7 @@ impl Autoscalers {
     }
 
     /// Returns the HPA's pods, all HPAs that select any of them, and its recommendation history.
-    fn select(&self, key: &Key, selector: &str) -> (Vec<Arc<Pod>>, Vec<String>, ScaleHistory) {
+    fn select_pods(&self, key: &Key, selector: &str) -> (Vec<Arc<Pod>>, Vec<String>, ScaleHistory) {
         // An empty or invalid selector matches no pods.
         let selector =
             Selector::parse(selector).ok().filter(|_| !selector.is_empty()).unwrap_or_else(Selector::nothing);
@@ -181,21 +181,21 @@ impl Autoscalers {
         request::read(self.executor.client(), path).await
     }
 
-    async fn write(&self, target: &Target, scale: Value) -> Result<(), kube::Error> {
+    async fn update_scale(&self, target: &Target, scale: Value) -> Result<(), kube::Error> {
         let verb = Verb::Update { object: scale, subresource: Some("scale") };
         let request = request::build(target, &verb).map_err(kube::Error::HttpError)?;
         self.executor.client().request::<Value>(request).await.map(drop)
     }
 
     /// Returns the scale target and its `scale` subresource, or an error message.
-    async fn scaled(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
+    async fn read_scale(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
         let CrossVersionObjectReference { api_version, kind, name } = &hpa.spec.scale_target_ref;
         let kind = scale::find(self.executor.client(), api_version.as_deref().unwrap_or("v1"), kind).await?;
         scale::read(self.executor.client(), hpa.namespace(), kind, name).await
     }
 
     /// Fetches all metrics of an HPA, and returns how long each took.
-    async fn read(
+    async fn fetch_metrics(
         &self,
         hpa: &HorizontalPodAutoscaler,
         pods: &str,
@@ -204,12 +204,12 @@ impl Autoscalers {
         for (at, metric) in hpa.spec.metrics.iter().flatten().enumerate() {
             let begun = Instant::now();
             match (&metric.pods, &metric.object, &metric.external) {
-                (Some(of), ..) => custom.extend([(at, self.of_pods(namespace, pods, &of.metric).await)]),
+                (Some(of), ..) => custom.extend([(at, self.fetch_pods_metric(namespace, pods, &of.metric).await)]),
                 (_, Some(of), _) => {
-                    custom.extend([(at, self.of_object(namespace, &of.described_object, &of.metric).await)])
+                    custom.extend([(at, self.fetch_object_metric(namespace, &of.described_object, &of.metric).await)])
                 }
-                (.., Some(of)) => custom.extend([(at, self.external(namespace, &of.metric).await)]),
-                _ if usage.is_none() => usage = Some(self.usage(namespace, pods).await),
+                (.., Some(of)) => custom.extend([(at, self.fetch_external_metric(namespace, &of.metric).await)]),
+                _ if usage.is_none() => usage = Some(self.fetch_resource_metrics(namespace, pods).await),
                 _ => {}
             }
             took.push(begun.elapsed());
@@ -217,22 +217,28 @@ impl Autoscalers {
         (usage.unwrap_or(Ok(Usage::new())), custom, took)
     }
 
-    async fn of_pods(&self, namespace: &str, pods: &str, metric: &MetricIdentifier) -> Result<Values, String> {
+    async fn fetch_pods_metric(
+        &self,
+        namespace: &str,
+        pods: &str,
+        metric: &MetricIdentifier,
+    ) -> Result<Values, String> {
         let base = self.custom_metrics(namespace).await?;
-        let (name, pods, only) = (request::escaped(&metric.name), encoded(pods), selector(metric)?);
-        let list = self.list(&format!("{base}/pods/*/{name}?labelSelector={pods}&metricLabelSelector={only}")).await?;
+        let (name, pods, only) = (request::escaped(&metric.name), url_encode(pods), encoded_selector(metric)?);
+        let list =
+            self.list_values(&format!("{base}/pods/*/{name}?labelSelector={pods}&metricLabelSelector={only}")).await?;
         let one = |(item, value): (Value, i64)| Some((item["describedObject"]["name"].as_str()?.to_owned(), value));
         Ok(Values::Pods(list.into_iter().filter_map(one).collect()))
     }
 
-    async fn of_object(
+    async fn fetch_object_metric(
         &self,
         namespace: &str,
         object: &CrossVersionObjectReference,
         metric: &MetricIdentifier,
     ) -> Result<Values, String> {
         let version = object.api_version.as_deref().unwrap_or("v1").trim_start_matches('/');
-        let (name, only) = (request::escaped(&metric.name), selector(metric)?);
+        let (name, only) = (request::escaped(&metric.name), encoded_selector(metric)?);
         // Always use the HPA's own namespace, so that it cannot read the metrics of another.
         let path = if object.kind == "Namespace" && !version.contains('/') {
             format!("{}/metrics/{name}", self.custom_metrics(namespace).await?)
@@ -241,32 +247,32 @@ impl Autoscalers {
             let resource = if group.is_empty() { plural } else { format!("{plural}.{group}").into() };
             format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, request::escaped(&object.name))
         };
-        let list = self.list(&format!("{path}?metricLabelSelector={only}")).await?;
+        let list = self.list_values(&format!("{path}?metricLabelSelector={only}")).await?;
         Ok(Values::One(list.first().ok_or("the metrics API returned no value")?.1))
     }
 
-    async fn external(&self, namespace: &str, metric: &MetricIdentifier) -> Result<Values, String> {
-        let (name, only) = (request::escaped(&metric.name), selector(metric)?);
-        let path = format!("{EXTERNAL_METRICS}/namespaces/{namespace}/{name}?labelSelector={only}");
-        Ok(Values::One(self.list(&path).await?.iter().map(|(_, value)| *value).fold(0, i64::saturating_add)))
+    async fn fetch_external_metric(&self, namespace: &str, metric: &MetricIdentifier) -> Result<Values, String> {
+        let (name, only) = (request::escaped(&metric.name), encoded_selector(metric)?);
+        let path = format!("{EXTERNAL_METRICS_API}/namespaces/{namespace}/{name}?labelSelector={only}");
+        Ok(Values::One(self.list_values(&path).await?.iter().map(|(_, value)| *value).fold(0, i64::saturating_add)))
     }
 
     /// Returns the path of a namespace in the preferred version of the custom metrics API.
     async fn custom_metrics(&self, namespace: &str) -> Result<String, String> {
-        let group = self.get(CUSTOM_METRICS).await.map_err(|error| match error {
+        let group = self.get(CUSTOM_METRICS_API).await.map_err(|error| match error {
             kube::Error::Api(status) if status.code == 404 => {
-                unfetched("custom", "no custom metrics API (custom.metrics.k8s.io) registered")
+                fetch_error("custom", "no custom metrics API (custom.metrics.k8s.io) registered")
             }
-            error => unfetched("custom", &error_message(&error)),
+            error => fetch_error("custom", &error_message(&error)),
         })?;
         let version = group["preferredVersion"]["version"].as_str().unwrap_or("v1beta2");
-        Ok(format!("{CUSTOM_METRICS}/{version}/namespaces/{namespace}"))
+        Ok(format!("{CUSTOM_METRICS_API}/{version}/namespaces/{namespace}"))
     }
 
     /// Returns the items with their values in milli-units. An empty list is an error.
-    async fn list(&self, path: &str) -> Result<Vec<(Value, i64)>, String> {
-        let api = if path.starts_with(EXTERNAL_METRICS) { "external" } else { "custom" };
-        let mut list = self.get(path).await.map_err(|error| unfetched(api, &error_message(&error)))?;
+    async fn list_values(&self, path: &str) -> Result<Vec<(Value, i64)>, String> {
+        let api = if path.starts_with(EXTERNAL_METRICS_API) { "external" } else { "custom" };
+        let mut list = self.get(path).await.map_err(|error| fetch_error(api, &error_message(&error)))?;
         let items = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
         let value = |item: &Value| {
             let text = item["value"].as_str().map_or_else(|| item["value"].to_string(), str::to_owned);
@@ -276,9 +282,9 @@ impl Autoscalers {
         if items.is_empty() { Err(format!("no metrics returned from {api} metrics API")) } else { Ok(items) }
     }
 
-    async fn usage(&self, namespace: &str, selector: &str) -> Result<Usage, String> {
-        let path = format!("{METRICS}/namespaces/{namespace}/pods?labelSelector={}", encoded(selector));
-        self.get(&path).await.map(|list| readings(&list)).map_err(|error| match error {
+    async fn fetch_resource_metrics(&self, namespace: &str, selector: &str) -> Result<Usage, String> {
+        let path = format!("{RESOURCE_METRICS_API}/namespaces/{namespace}/pods?labelSelector={}", url_encode(selector));
+        self.get(&path).await.map(|list| parse_pod_metrics(&list)).map_err(|error| match error {
             kube::Error::Api(status) if status.code == 404 => {
                 "the server could not find the requested resource (get pods.metrics.k8s.io)".to_owned()
             }
@@ -287,22 +293,22 @@ impl Autoscalers {
     }
 }
 
-fn unfetched(api: &str, why: &str) -> String {
+fn fetch_error(api: &str, why: &str) -> String {
     format!("unable to fetch metrics from {api} metrics API: {why}")
 }
 
-fn encoded(text: &str) -> String {
+fn url_encode(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
 /// Returns a metric's label selector, URL-encoded.
-fn selector(metric: &MetricIdentifier) -> Result<String, String> {
+fn encoded_selector(metric: &MetricIdentifier) -> Result<String, String> {
     let Some(selector) = &metric.selector else { return Ok(String::new()) };
-    Selector::from_label_selector(Some(selector)).map(|s| encoded(&s.to_string())).map_err(|error| error.to_string())
+    Selector::from_label_selector(Some(selector)).map(|s| url_encode(&s.to_string())).map_err(|error| error.to_string())
 }
 
 /// Parses a PodMetricsList.
-fn readings(list: &Value) -> Usage {
+fn parse_pod_metrics(list: &Value) -> Usage {
     let mut usage = Usage::new();
     for pod in list["items"].as_array().into_iter().flatten() {
         let text = |field: &str| pod[field].as_str().unwrap_or_default();
@@ -332,7 +338,7 @@ mod tests {
         let used = json!({"cpu": "250000000n", "memory": "1024Ki"});
         let list = json!({"items": [{"metadata": {"name": "p"}, "timestamp": "2026-01-01T00:00:00Z", "window": "15.5s",
             "containers": [{"name": "c", "usage": used}]}]});
-        let usage = readings(&list);
+        let usage = parse_pod_metrics(&list);
         let container = &usage[&("p".to_owned(), "c".to_owned())];
         assert_eq!((container["cpu"].value, container["memory"].value), (0.25, 1_048_576.0));
         assert_eq!(container["cpu"].window, SignedDuration::from_millis(15_500));
@@ -342,7 +348,7 @@ mod tests {
     async fn no_other_metrics_are_read_than_the_named_of_its_own_namespace() {
         let (executor, asked) = crate::testing::executor(200, json!({"items": [{"value": 1}]}));
         let autoscalers = Autoscalers {
-            labels: LabelIndex::follow(&mut Informers::default()),
+            labels: LabelIndex::new(&mut Informers::default()),
             executor,
             caches: Informers::default().caches(),
             period: Duration::ZERO,
@@ -356,10 +362,13 @@ mod tests {
         };
         let other = CrossVersionObjectReference { api_version: None, kind: "Namespace".into(), name: "other".into() };
         let metric = MetricIdentifier { name: "load".into(), selector: None };
-        assert!(autoscalers.of_object("own", &other, &metric).await.is_ok());
-        assert_eq!(asked.try_iter().last(), Some(format!("GET {CUSTOM_METRICS}/v1beta2/namespaces/own/metrics/load")));
+        assert!(autoscalers.fetch_object_metric("own", &other, &metric).await.is_ok());
+        assert_eq!(
+            asked.try_iter().last(),
+            Some(format!("GET {CUSTOM_METRICS_API}/v1beta2/namespaces/own/metrics/load"))
+        );
         let odd = MetricIdentifier { name: "a_b #c".into(), selector: None };
-        assert!(autoscalers.external("own", &odd).await.is_ok());
-        assert_eq!(asked.try_iter().last(), Some(format!("GET {EXTERNAL_METRICS}/namespaces/own/a_b%20%23c")));
+        assert!(autoscalers.fetch_external_metric("own", &odd).await.is_ok());
+        assert_eq!(asked.try_iter().last(), Some(format!("GET {EXTERNAL_METRICS_API}/namespaces/own/a_b%20%23c")));
     }
 }

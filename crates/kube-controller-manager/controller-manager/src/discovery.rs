@@ -8,43 +8,44 @@ use controllers::Kind;
 
 /// A served kind in its preferred version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Served {
+pub struct ApiResourceInfo {
     pub kind: Kind,
     pub namespaced: bool,
     pub verbs: Vec<String>,
 }
 
-impl Served {
-    pub fn can(&self, verbs: &[&str]) -> bool {
+impl ApiResourceInfo {
+    pub fn supports(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.iter().any(|known| known == verb))
     }
 }
 
 /// All served kinds by `plural.group`, and the discovery errors.
 #[derive(Clone, Debug, Default)]
-pub struct Discovered {
-    pub kinds: BTreeMap<String, Served>,
+pub struct Discovery {
+    pub kinds: BTreeMap<String, ApiResourceInfo>,
     pub errors: Vec<String>,
     /// The groups for which discovery failed.
-    pub unknown: BTreeSet<String>,
+    pub failed_groups: BTreeSet<String>,
 }
 
-impl Discovered {
+impl Discovery {
     pub fn serves(&self, kind: &Kind) -> bool {
-        self.kinds.get(&name(kind)).is_some_and(|served| served.can(&["list", "watch"]))
+        self.kinds.get(&name(kind)).is_some_and(|served| served.supports(&["list", "watch"]))
     }
 
     /// Keeps the previous kinds of the groups for which discovery failed, because they probably still exist.
     #[must_use]
     pub fn keeping_failed_groups(mut self, before: &Self) -> Self {
-        for (name, served) in before.kinds.iter().filter(|(_, served)| self.unknown.contains(&*served.kind.group)) {
+        for (name, served) in before.kinds.iter().filter(|(_, served)| self.failed_groups.contains(&*served.kind.group))
+        {
             self.kinds.entry(name.clone()).or_insert_with(|| served.clone());
         }
         self
     }
 
     /// Finds the kind of an owner reference, which may be in lower case.
-    pub fn by_kind(&self, group: &str, kind: &str) -> Option<&Served> {
+    pub fn by_kind(&self, group: &str, kind: &str) -> Option<&ApiResourceInfo> {
         let is_meant = |candidate: &str| candidate == kind || candidate.to_lowercase() == kind;
         self.kinds.values().find(|served| served.kind.group == group && is_meant(&served.kind.kind))
     }
@@ -56,10 +57,10 @@ pub fn name(kind: &Kind) -> String {
 }
 
 /// Runs aggregated discovery. A stale group version is recorded in the result instead of failing the call.
-pub async fn discover(client: &Client) -> Result<Discovered, kube::Error> {
+pub async fn discover(client: &Client) -> Result<Discovery, kube::Error> {
     let (core, groups) =
         futures::try_join!(client.list_core_api_versions_aggregated(), client.list_api_groups_aggregated())?;
-    let mut found = Discovered::default();
+    let mut found = Discovery::default();
     for group in core.items.into_iter().chain(groups.items) {
         let name = group.metadata.and_then(|metadata| metadata.name).unwrap_or_default();
         for version in group.versions {
@@ -69,13 +70,13 @@ pub async fn discover(client: &Client) -> Result<Discovered, kube::Error> {
     Ok(found)
 }
 
-impl Discovered {
+impl Discovery {
     /// The first version of a kind wins, because discovery lists the preferred one first.
     fn add(&mut self, group: &str, found: APIVersionDiscovery) {
         let version = found.version.unwrap_or_default();
         if found.freshness.as_deref() == Some("Stale") {
             self.errors.push(format!("{group}/{version}: stale GroupVersion discovery: {group}/{version}"));
-            self.unknown.insert(group.to_owned());
+            self.failed_groups.insert(group.to_owned());
             return;
         }
         for resource in found.resources {
@@ -86,7 +87,7 @@ impl Discovered {
                 plural: resource.resource.unwrap_or_default().into(),
             };
             let namespaced = resource.scope.as_deref() == Some("Namespaced");
-            self.kinds.entry(name(&kind)).or_insert(Served { namespaced, verbs: resource.verbs, kind });
+            self.kinds.entry(name(&kind)).or_insert(ApiResourceInfo { namespaced, verbs: resource.verbs, kind });
         }
     }
 }
@@ -106,15 +107,18 @@ mod tests {
             )
             .expect("resources"),
         };
-        let mut found = Discovered::default();
+        let mut found = Discovery::default();
         found.add("sea", version("v2", "Current"));
         found.add("sea", version("v1", "Current"));
         found.add("sky", version("v1", "Stale"));
         let served = &found.kinds["tides.sea"];
         assert!(
-            served.namespaced && served.can(&["list"]) && served.kind.version == "v2" && served.kind.kind == "Tide"
+            served.namespaced
+                && served.supports(&["list"])
+                && served.kind.version == "v2"
+                && served.kind.kind == "Tide"
         );
         assert_eq!(["Tide", "tide", "TIDE"].map(|kind| found.by_kind("sea", kind).is_some()), [true, true, false]);
-        assert!(found.kinds.len() == 1 && found.unknown.contains("sky"), "{found:?}");
+        assert!(found.kinds.len() == 1 && found.failed_groups.contains("sky"), "{found:?}");
     }
 }

@@ -9,9 +9,9 @@ use daemon::CancellationToken;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::discovery::{Discovered, discover};
+use crate::discovery::{Discovery, discover};
 use crate::garbage::Collector;
-use crate::informers::Pending;
+use crate::informers::PendingInformers;
 use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
 
@@ -23,7 +23,7 @@ const LONGEST_RECHECK: Duration = Duration::from_secs(300);
 pub struct DiscoveryLoop {
     pub client: Client,
     pub samples: Samples,
-    pub pending: Pending,
+    pub pending: PendingInformers,
     pub counted: Arc<ObjectCounts>,
     pub collector: Option<Arc<Collector>>,
     pub rediscover: Arc<Notify>,
@@ -33,19 +33,21 @@ pub struct DiscoveryLoop {
 impl DiscoveryLoop {
     /// Returns once the first watches have started, and continues in the background.
     pub async fn start(mut self) {
-        let known = self.first().await;
-        self.follow(&known);
+        let known = self.initial_discovery().await;
+        self.apply_discovery(&known);
         tracing::info!(not_served = ?self.pending.kinds(), "informers started");
-        tokio::spawn(self.watching.clone().run_until_cancelled_owned(self.recheck(known)));
+        tokio::spawn(self.watching.clone().run_until_cancelled_owned(self.run(known)));
     }
 
-    /// Retries discovery until it succeeds for all groups with an informer. An empty cache would make controllers treat
-    /// all its objects as deleted.
-    async fn first(&self) -> Discovered {
-        let (ours, mut wait) = (self.pending.groups(), Duration::from_millis(100));
+    /// Retries discovery until it succeeds for all groups with an informer. An informer that does not start has an
+    /// empty cache, and controllers would treat its objects as deleted.
+    async fn initial_discovery(&self) -> Discovery {
+        let (required_groups, mut wait) = (self.pending.groups(), Duration::from_millis(100));
         loop {
             match discover(&self.client).await {
-                Ok(discovered) if !ours.iter().any(|group| discovered.unknown.contains(group)) => return discovered,
+                Ok(discovered) if !required_groups.iter().any(|group| discovered.failed_groups.contains(group)) => {
+                    return discovered;
+                }
                 Ok(discovered) => {
                     tracing::warn!(errors = ?discovered.errors, "API discovery failed for some groups; will retry");
                 }
@@ -56,15 +58,15 @@ impl DiscoveryLoop {
         }
     }
 
-    fn follow(&mut self, discovered: &Discovered) {
+    fn apply_discovery(&mut self, discovered: &Discovery) {
         self.pending.start_served(|kind| discovered.serves(kind), &self.client, &self.watching);
-        self.counted.follow(discovered);
+        self.counted.apply_discovery(discovered);
         if let Some(collector) = &self.collector {
-            collector.follow(discovered.clone(), &self.watching);
+            collector.apply_discovery(discovered.clone(), &self.watching);
         }
     }
 
-    async fn recheck(mut self, mut known: Discovered) {
+    async fn run(mut self, mut known: Discovery) {
         let mut wait = FIRST_RECHECK;
         loop {
             tokio::select! {
@@ -72,7 +74,7 @@ impl DiscoveryLoop {
                 () = sleep(wait) => wait = (wait * 2).min(LONGEST_RECHECK),
             }
             let outcome = discover(&self.client).await;
-            self.samples.take(&DISCOVERY_ERRORS.of(!outcome.as_ref().is_ok_and(|found| found.errors.is_empty())));
+            self.samples.record(&DISCOVERY_ERRORS.of(!outcome.as_ref().is_ok_and(|found| found.errors.is_empty())));
             let discovered = match outcome {
                 Ok(discovered) => discovered.keeping_failed_groups(&known),
                 Err(error) => {
@@ -84,7 +86,7 @@ impl DiscoveryLoop {
                 wait = FIRST_RECHECK;
             }
             known = discovered;
-            self.follow(&known);
+            self.apply_discovery(&known);
             sleep(SHORTEST_RECHECK).await;
         }
     }

@@ -39,18 +39,18 @@ use crate::request;
 /// Longer than the API server's default `--request-timeout`, all of which webhooks can use.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// The maximum number of concurrent requests per plan.
-const PARALLEL: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 /// The maximum number of concurrent writes per controller. The queues of its default priority level hold 300 requests
 /// per namespace, and reject more.
 const SHARED_WRITES: usize = 204;
 /// Additional concurrent writes per namespace, because namespaces with hanging webhooks can use up the shared ones.
-const OWN_WRITES: usize = 4;
+const NAMESPACE_WRITES: usize = 4;
 /// How many generated names are tried for one object, as in the API server.
-const NAMES: usize = 8;
+const MAX_NAME_ATTEMPTS: usize = 8;
 const FIRST_BATCH: usize = 1;
 /// How long to retry a create with an unknown outcome. A restarting API server is back by then.
 const UNKNOWN_OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
-const LEAST_ATTEMPTS: u32 = 4;
+const MIN_ATTEMPTS: u32 = 4;
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
 
@@ -102,13 +102,13 @@ impl Error {
         }
     }
 
-    /// Includes 500, which an unreachable webhook causes. Only the message distinguishes that from a storage error,
-    /// after which the write may have succeeded.
+    /// Whether admission or authorization may have denied the write. That includes 500, which an unreachable webhook
+    /// causes. Only the message distinguishes that from a storage error, after which the write may have succeeded.
     fn is_denial(&self) -> bool {
         matches!(self, Self::Refused { code: 400 | 403 | 422 | 500, .. })
     }
 
-    fn is_unanswered(&self) -> bool {
+    fn got_no_response(&self) -> bool {
         matches!(self, Self::Timeout { .. } | Self::Transport { .. })
     }
 
@@ -126,22 +126,22 @@ pub struct Execution {
     pub samples: Vec<Sample>,
     pub error: Option<Error>,
     /// An error that did not stop the plan, but still requires a retry.
-    stale: Option<Error>,
+    tolerated_error: Option<Error>,
     /// Objects whose remaining writes are skipped.
     skipped: HashSet<Target>,
 }
 
 impl Execution {
     fn skips(&self, op: &Op) -> bool {
-        op.needs.iter().chain([&op.target]).any(|target| self.skipped.contains(target))
+        op.depends_on.iter().chain([&op.target]).any(|target| self.skipped.contains(target))
     }
 
     fn fail(&mut self, op: &Op, error: Error) {
         match error {
-            Error::Conflict { .. } if op.stale_is_ok => self.stale = Some(error),
-            _ if (op.is_independent && !error.is_unanswered()) || (op.denied_is_ok && error.is_denial()) => {
+            Error::Conflict { .. } if op.conflict_is_ok => self.tolerated_error = Some(error),
+            _ if (op.is_independent && !error.got_no_response()) || (op.denied_is_ok && error.is_denial()) => {
                 self.skipped.insert(op.target.clone());
-                self.stale = Some(error);
+                self.tolerated_error = Some(error);
             }
             _ => self.error = Some(error),
         }
@@ -157,7 +157,7 @@ pub struct Executor {
     rate: Option<Arc<Rate>>,
     slots: Arc<Semaphore>,
     /// The per-namespace semaphores. Each exists while a write holds or awaits it.
-    shares: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
+    by_namespace: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
     term: CancellationToken,
     tenure: Tenure,
 }
@@ -170,7 +170,7 @@ impl Executor {
             recorder,
             rate: None,
             slots: Arc::new(Semaphore::new(SHARED_WRITES)),
-            shares: Arc::default(),
+            by_namespace: Arc::default(),
             term: CancellationToken::new(),
             tenure: Tenure::default(),
         }
@@ -209,14 +209,14 @@ impl Executor {
     }
 
     pub async fn execute(&self, plan: &Plan) -> Execution {
-        plan.events.iter().for_each(|event| self.emit(event, "", ""));
+        plan.events.iter().for_each(|event| self.emit_event(event, "", ""));
         let mut done = Execution { samples: plan.samples.clone(), ..Execution::default() };
         let mut first_error = None;
         for sequence in plan.ops.chunk_by(|a, b| a.sequence == b.sequence) {
             self.run_sequence(sequence, &mut done).await;
             first_error = first_error.or(done.error.take());
         }
-        done.error = first_error.or(done.stale.take());
+        done.error = first_error.or(done.tolerated_error.take());
         done
     }
 
@@ -225,7 +225,7 @@ impl Executor {
         for group in ops.chunk_by(|a, b| a.is_create() && b.is_create() || a.is_delete() && b.is_delete()) {
             for op in group {
                 if let Some(guard) = op.guard.as_ref().filter(|_| done.error.is_none()) {
-                    self.check(guard, &mut guards).await.unwrap_or_else(|error| done.fail(op, error));
+                    self.check_precondition(guard, &mut guards).await.unwrap_or_else(|error| done.fail(op, error));
                 }
             }
             let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.skips(op)))[..];
@@ -253,7 +253,7 @@ impl Executor {
 
     async fn run_batch(&self, batch: &[&Op], done: &mut Execution) {
         let requests: Vec<_> = batch.iter().map(|op| self.apply(op)).collect();
-        let mut results = stream::iter(requests).buffered(PARALLEL);
+        let mut results = stream::iter(requests).buffered(MAX_CONCURRENT_REQUESTS);
         for op in batch {
             match results.next().await.expect("one result for each request") {
                 Ok(written) => {
@@ -269,7 +269,7 @@ impl Executor {
         }
     }
 
-    async fn check(&self, guard: &Guard, known: &mut HashMap<Target, Option<Value>>) -> Result<(), Error> {
+    async fn check_precondition(&self, guard: &Guard, known: &mut HashMap<Target, Option<Value>>) -> Result<(), Error> {
         let target = match guard {
             Guard::Alive { target, .. } | Guard::Absent { target, .. } | Guard::Unchanged { target, .. } => target,
             Guard::Permitted(reviews) => return self.check_permitted(reviews).await,
@@ -302,20 +302,20 @@ impl Executor {
         found.map_err(|source| Error::Transport { what, source: Box::new(source) })
     }
 
-    fn share(&self, namespace: &str) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock();
-        if let Some(share) = shares.get(namespace).and_then(Weak::upgrade) {
+    fn namespace_slots(&self, namespace: &str) -> Arc<Semaphore> {
+        let mut by_namespace = self.by_namespace.lock();
+        if let Some(share) = by_namespace.get(namespace).and_then(Weak::upgrade) {
             return share;
         }
-        shares.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Semaphore::new(OWN_WRITES));
-        shares.insert(namespace.to_owned(), Arc::downgrade(&share));
+        by_namespace.retain(|_, share| share.strong_count() > 0);
+        let share = Arc::new(Semaphore::new(NAMESPACE_WRITES));
+        by_namespace.insert(namespace.to_owned(), Arc::downgrade(&share));
         share
     }
 
     async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
         self.throttle().await;
-        let share = self.share(op.target.namespace.as_deref().unwrap_or_default());
+        let share = self.namespace_slots(op.target.namespace.as_deref().unwrap_or_default());
         let _slot = tokio::select! { biased; own = share.acquire() => own, shared = self.slots.acquire() => shared };
         if self.term.is_cancelled() {
             return Err(Error::NotLeader);
@@ -325,10 +325,10 @@ impl Executor {
             Ok(None) if op.exists_is_ok => {}
             Ok(written) => {
                 let name = written.as_ref().map_or(op.target.name.as_str(), |written| written.key.name.as_str());
-                op.events.success.iter().for_each(|event| self.emit(event, name, ""));
+                op.events.success.iter().for_each(|event| self.emit_event(event, name, ""));
             }
             Err(error @ Error::Refused { message, .. }) if !error.is_permanent() => {
-                op.events.failure.iter().for_each(|event| self.emit(event, &op.target.name, message));
+                op.events.failure.iter().for_each(|event| self.emit_event(event, &op.target.name, message));
             }
             Err(_) => {}
         }
@@ -340,9 +340,9 @@ impl Executor {
         let mut tried = 0;
         loop {
             tried += 1;
-            let generated = named(op);
+            let generated = with_generated_name(op);
             match self.create_once(generated.as_ref().unwrap_or(op)).await {
-                Err(Error::Conflict { exists: true, .. }) if generated.is_some() && tried < NAMES => {}
+                Err(Error::Conflict { exists: true, .. }) if generated.is_some() && tried < MAX_NAME_ATTEMPTS => {}
                 Err(Error::Conflict { exists: true, .. }) if op.exists_is_ok => return Ok(None),
                 outcome => return outcome,
             }
@@ -357,16 +357,16 @@ impl Executor {
             attempt += 1;
             let mut outcome = self.send(op).await;
             // A retry may be rejected because the first attempt succeeded, for example if that exhausted a quota.
-            let is_doubtful = match &outcome {
+            let may_have_succeeded = match &outcome {
                 Err(Error::Refused { code: 500.., .. }) => true,
                 Err(Error::Refused { .. } | Error::Conflict { .. }) => attempt > 1,
                 _ => false,
             };
-            if is_doubtful {
-                outcome = self.find(op).await.and_then(|found| found.map_or(outcome, |found| Ok(Some(found))));
+            if may_have_succeeded {
+                outcome = self.find_created(op).await.and_then(|found| found.map_or(outcome, |found| Ok(Some(found))));
             }
-            let is_unknown = outcome.as_ref().is_err_and(Error::is_unanswered);
-            if !is_unknown || (attempt >= LEAST_ATTEMPTS && started.elapsed() > UNKNOWN_OUTCOME_TIMEOUT) {
+            let is_unknown = outcome.as_ref().is_err_and(Error::got_no_response);
+            if !is_unknown || (attempt >= MIN_ATTEMPTS && started.elapsed() > UNKNOWN_OUTCOME_TIMEOUT) {
                 return outcome;
             }
             tokio::time::sleep(client::queue::jittered(wait)).await;
@@ -374,11 +374,11 @@ impl Executor {
         }
     }
 
-    async fn find(&self, op: &Op) -> Result<Option<Written>, Error> {
+    async fn find_created(&self, op: &Op) -> Result<Option<Written>, Error> {
         let all = request::path(&Target { name: String::new(), ..op.target.clone() }, None);
         let path = format!("{all}?fieldSelector=metadata.name%3D{}", op.target.name);
         match tokio::time::timeout(REQUEST_TIMEOUT, request::read(&self.lister, &path)).await {
-            Ok(Ok(list)) => Ok(written(op, Answer::deserialize(&list["items"][0]).unwrap_or_default())),
+            Ok(Ok(list)) => Ok(to_written(op, WriteResponse::deserialize(&list["items"][0]).unwrap_or_default())),
             Ok(Err(source)) => Err(Error::Transport { what: describe(op), source: Box::new(source) }),
             Err(_) => Err(Error::Timeout { what: describe(op) }),
         }
@@ -402,13 +402,13 @@ impl Executor {
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request(request)).await;
         match answer {
             Err(_) => Err(Error::Timeout { what }),
-            Ok(Ok(answer)) => Ok(written(op, answer)),
-            Ok(Err(kube::Error::Api(status))) => refused(op, what, &status),
+            Ok(Ok(answer)) => Ok(to_written(op, answer)),
+            Ok(Err(kube::Error::Api(status))) => classify_rejection(op, what, &status),
             Ok(Err(source)) => Err(Error::Transport { what, source: Box::new(source) }),
         }
     }
 
-    fn emit(&self, event: &Event, name: &str, error: &str) {
+    fn emit_event(&self, event: &Event, name: &str, error: &str) {
         let kind = match event.kind {
             EventType::Normal => recorder::Type::Normal,
             EventType::Warning => recorder::Type::Warning,
@@ -424,7 +424,7 @@ impl Executor {
 }
 
 /// For a create with `generateName`, returns a copy with a generated name.
-fn named(op: &Op) -> Option<Op> {
+fn with_generated_name(op: &Op) -> Option<Op> {
     let Verb::Create(object) = &op.verb else { return None };
     if !op.target.name.is_empty() {
         return None;
@@ -459,11 +459,11 @@ fn check_guard(guard: &Guard, found: Option<&Value>) -> Result<(), Error> {
     }
 }
 
-fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<Written>, Error> {
+fn classify_rejection(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<Written>, Error> {
     let gone = request::is_gone(status) && !op.is_create();
     let exists = status.code == 409 && status.reason == "AlreadyExists";
     match status.code {
-        // A missing object needs no deletion or update. A failed precondition of a deletion is treated the same.
+        // A missing object needs no deletion or update. Neither does one that fails the precondition of its deletion.
         _ if gone => Ok(None),
         409 if op.is_delete() => Ok(None),
         code if code == 409 || client::is_replaced(status) => Err(Error::Conflict { what, exists }),
@@ -485,19 +485,19 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
 
 /// The response to a write: the object, or a Status for an immediate deletion.
 #[derive(Default, Deserialize)]
-struct Answer {
-    metadata: Option<Identity>,
+struct WriteResponse {
+    metadata: Option<ResponseMetadata>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Identity {
+struct ResponseMetadata {
     name: Option<String>,
     uid: Option<String>,
     resource_version: Option<String>,
 }
 
-fn written(op: &Op, answer: Answer) -> Option<Written> {
+fn to_written(op: &Op, answer: WriteResponse) -> Option<Written> {
     let (deleted, meta) = (op.is_delete(), answer.metadata.unwrap_or_default());
     let name = meta.name.as_deref().unwrap_or(&op.target.name);
     let uid = match &op.verb {

@@ -20,7 +20,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The state of an object in the cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct CachedVersion {
     pub uid: String,
     pub version: u64,
     pub deleting: bool,
@@ -39,7 +39,7 @@ pub struct Written {
 impl Written {
     /// `found` is the cached object with the same key, and `newest` the highest resourceVersion that the cache has
     /// received.
-    pub fn is_visible(&self, found: Option<&Seen>, newest: u64) -> bool {
+    pub fn is_visible(&self, found: Option<&CachedVersion>, newest: u64) -> bool {
         match found {
             Some(seen) if self.deleted => seen.deleting || seen.uid != self.uid,
             Some(seen) => seen.version >= self.version,
@@ -85,7 +85,7 @@ mod tests {
     fn check(deleted: bool, found: Option<(&str, u64, bool)>, newest: u64, expected: bool) {
         let kind = Kind::of::<k8s_openapi::api::core::v1::Pod>();
         let written = Written { kind, key: Key::new("ns", "p"), uid: "u".into(), version: 10, deleted };
-        let seen = found.map(|(uid, version, deleting)| Seen { uid: uid.into(), version, deleting });
+        let seen = found.map(|(uid, version, deleting)| CachedVersion { uid: uid.into(), version, deleting });
         assert_eq!(written.is_visible(seen.as_ref(), newest), expected, "{found:?} at {newest}");
     }
 

@@ -1,4 +1,4 @@
-//! Flags, with upstream's names and defaults, checked before anything starts.
+//! Command-line flags, with upstream's names and defaults. They are validated before anything starts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
-use crate::authorities::{self, Authorities};
-use crate::names::{ABSENT, GATED, ONLY_BY_NAME};
+use crate::authorities::{self, SigningCas};
+use crate::names::{DISABLED_BY_DEFAULT, GATED, UPSTREAM_ONLY};
 use crate::signer::Signer;
 
 /// Upstream flags without effect: there are no cloud providers, no FlexVolumes, and no polling or periodic resyncs.
-const SETTLED: &[(&str, &[&str])] = &[
+const IGNORED_FLAGS: &[(&str, &[&str])] = &[
     ("allow-untagged-cloud", &["true", "false"]),
     ("attach-detach-reconcile-sync-period", &[]),
     ("cloud-config", &[]),
@@ -44,7 +44,7 @@ const SETTLED: &[(&str, &[&str])] = &[
 const NO_CLOUD: &str = "there are no built-in cloud providers; run a cloud controller manager";
 const NO_MIGRATION: &str = "leader migration is not implemented";
 const NO_RECYCLER: &str = "the Recycle reclaim policy is not implemented";
-const REFUSED: &[(&str, &[&str], &str)] = &[
+const REFUSED_FLAGS: &[(&str, &[&str], &str)] = &[
     ("cidr-allocator-type", &["RangeAllocator"], NO_CLOUD),
     ("cloud-provider", &["external"], NO_CLOUD),
     ("enable-dynamic-provisioning", &["true"], "provisioning cannot be disabled; delete the StorageClasses instead"),
@@ -59,11 +59,11 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("pv-recycler-timeout-increment-hostpath", &["30"], NO_RECYCLER),
 ];
 
-/// The [`ABSENT`] controllers that upstream would run. The others need a cloud provider or a feature gate that is off,
-/// or run in the API server.
+/// The [`UPSTREAM_ONLY`] controllers that upstream would run. The others need a cloud provider or a feature gate that
+/// is off, or run in the API server.
 const UNIMPLEMENTED: [&str; 1] = ["selinux-warning-controller"];
 
-/// On by default here, unlike upstream.
+/// A feature gate that is on by default here, unlike upstream.
 pub(crate) const MAX_UNAVAILABLE: &str = "MaxUnavailableStatefulSet";
 
 fn feature_gates(text: &str) -> Result<Gates, String> {
@@ -73,8 +73,8 @@ fn feature_gates(text: &str) -> Result<Gates, String> {
 /// Runs the built-in Kubernetes controllers, which move the cluster's current state towards the desired state
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::build_info::version(), args_override_self = true)]
-#[command(args = daemon::flags::ignored(&[SETTLED, client::secure_port::IGNORED].concat()))]
-#[command(args = daemon::flags::refused(&[REFUSED, client::secure_port::REFUSED].concat()))]
+#[command(args = daemon::flags::ignored(&[IGNORED_FLAGS, client::secure_port::IGNORED].concat()))]
+#[command(args = daemon::flags::refused(&[REFUSED_FLAGS, client::secure_port::REFUSED].concat()))]
 #[command(args = daemon::flags::common())]
 pub struct Args {
     /// Path to the kubeconfig file. Defaults to the in-cluster configuration
@@ -300,7 +300,7 @@ pub struct Flags {
     pub pools: Vec<Pool>,
     pub root_ca: Option<String>,
     pub signer: Option<Arc<Signer>>,
-    pub authorities: Authorities,
+    pub authorities: SigningCas,
 }
 
 impl std::ops::Deref for Flags {
@@ -325,7 +325,7 @@ impl Args {
 
 impl Flags {
     pub fn check(args: Args, known: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let is_absent = |name: &str| ABSENT.contains(&name) || args.is_gated_off(name);
+        let is_absent = |name: &str| UPSTREAM_ONLY.contains(&name) || args.is_gated_off(name);
         let named = args.controllers.iter().filter(|name| name.strip_prefix('-').is_none_or(|off| !is_absent(off)));
         for name in named.map(|name| name.trim_start_matches('-')).filter(|name| *name != "*") {
             ensure!(!UNIMPLEMENTED.contains(&name), "--controllers: the controller \"{name}\" is not implemented");
@@ -344,7 +344,7 @@ impl Flags {
             !args.legacy_service_account_token_clean_up_period.is_zero(),
             "--legacy-service-account-token-clean-up-period must be positive"
         );
-        let pools = if args.allocate_node_cidrs { pools(&args)? } else { Vec::new() };
+        let pools = if args.allocate_node_cidrs { node_cidr_pools(&args)? } else { Vec::new() };
         let read = |flag: &str, path: &Path| {
             std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read {}", path.display()))
         };
@@ -371,7 +371,7 @@ impl Flags {
             match entry.strip_prefix('-') {
                 Some(off) if off == name || off == alias => return false,
                 None if entry == name || entry == alias => return true,
-                None if entry == "*" => enabled = !ONLY_BY_NAME.contains(&name),
+                None if entry == "*" => enabled = !DISABLED_BY_DEFAULT.contains(&name),
                 _ => {}
             }
         }
@@ -379,7 +379,7 @@ impl Flags {
     }
 }
 
-fn pools(args: &Args) -> anyhow::Result<Vec<Pool>> {
+fn node_cidr_pools(args: &Args) -> anyhow::Result<Vec<Pool>> {
     if args.cluster_cidr.is_empty() {
         bail!("--cluster-cidr must be set with --allocate-node-cidrs");
     }
@@ -434,7 +434,7 @@ mod tests {
         check("job,route,-svm,validatingadmissionpolicy-status-controller", true);
         assert!(flags(&["--controllers", "selinux-warning-controller"]).is_err());
         assert!(flags(&["--controllers", "nonsense"]).is_err());
-        let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(ONLY_BY_NAME[0], "");
+        let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(DISABLED_BY_DEFAULT[0], "");
         assert!(!named("*") && named("*,bootstrap-signer-controller"));
     }
 
@@ -479,7 +479,7 @@ mod tests {
             --concurrent_rc_syncs=5 --legacy-service-account-token-clean-up-period=8760h --node-cidr-mask-size=0 \
             --allocate-node-cidrs --cluster-cidr=10.0.0.0/16 --feature-gates=JobManagedBy=true";
         assert_eq!(flags(&Vec::from_iter(defaults.split(' '))).expect("valid").pools[0].node_prefix, 24);
-        for (name, _, reason) in REFUSED.iter().chain(client::secure_port::REFUSED) {
+        for (name, _, reason) in REFUSED_FLAGS.iter().chain(client::secure_port::REFUSED) {
             let error = flags(&[&format!("--{name}=7")]).expect_err(name).to_string();
             assert!(error.contains(name) && error.contains(reason), "{error}");
         }

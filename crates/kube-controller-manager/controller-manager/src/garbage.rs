@@ -23,16 +23,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
-use crate::discovery::Discovered;
+use crate::discovery::Discovery;
 use crate::executor::Executor;
-use crate::informers::{Feed, Informers, NODE_LEASES, Object};
+use crate::informers::{Informers, NODE_LEASES, Object, Source};
 use crate::namespace::Wake;
-use crate::ownership::Ownership;
+use crate::ownership::OwnerMetadata;
 use crate::request;
-use crate::work::Work;
+use crate::work::WorkQueue;
 
 /// Events are numerous, and are neither owners nor dependents.
-const IGNORED: [&str; 2] = ["events.", "events.events.k8s.io"];
+const IGNORED_RESOURCES: [&str; 2] = ["events.", "events.events.k8s.io"];
 /// When to check again after a live read found an owner that is not in the graph.
 const OWNER_RECHECK: Duration = Duration::from_secs(30);
 /// How long to wait for the initial lists, as upstream.
@@ -40,10 +40,10 @@ const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Collector {
     executor: Executor,
-    work: Work,
+    work: WorkQueue,
     graph: Mutex<Graph>,
-    discovered: RwLock<Discovered>,
-    watched: Mutex<HashMap<String, Watched>>,
+    discovered: RwLock<Discovery>,
+    watched: Mutex<HashMap<String, MetadataWatch>>,
     /// Kinds that the controllers' informers report, which need no watch here.
     shared: Mutex<Vec<Kind>>,
     /// Whether an informer reports the Leases of nodes, so that only other Leases need a watch here.
@@ -54,14 +54,14 @@ pub struct Collector {
 }
 
 /// The metadata watch of one resource. Dropping it ends the watch.
-struct Watched {
+struct MetadataWatch {
     /// The kind to watch. Its version changes when discovery prefers another one.
     kind: watch::Sender<Kind>,
     synced: watch::Receiver<bool>,
 }
 
 impl Collector {
-    pub fn new(executor: Executor, work: Work, rediscover: Arc<Notify>, namespaces: Option<Wake>) -> Arc<Self> {
+    pub fn new(executor: Executor, work: WorkQueue, rediscover: Arc<Notify>, namespaces: Option<Wake>) -> Arc<Self> {
         Arc::new(Self {
             executor,
             work,
@@ -77,27 +77,27 @@ impl Collector {
 
     /// Takes the busiest kinds from the controllers' informers. These must be synced before work starts.
     pub fn share_informers(self: &Arc<Self>, informers: &mut Informers) {
-        self.share(&mut informers.pods);
-        self.share(&mut informers.nodes);
-        self.share(&mut informers.services);
-        self.share(&mut informers.endpoints);
-        self.share(&mut informers.endpoint_slices);
-        self.share(&mut informers.deployments);
-        self.share(&mut informers.replica_sets);
-        self.share(&mut informers.jobs);
-        self.observe_feed(&mut informers.leases);
+        self.share_informer(&mut informers.pods);
+        self.share_informer(&mut informers.nodes);
+        self.share_informer(&mut informers.services);
+        self.share_informer(&mut informers.endpoints);
+        self.share_informer(&mut informers.endpoint_slices);
+        self.share_informer(&mut informers.deployments);
+        self.share_informer(&mut informers.replica_sets);
+        self.share_informer(&mut informers.jobs);
+        self.observe_informer(&mut informers.leases);
         self.shares_node_leases.store(true, Ordering::Relaxed);
     }
 
-    /// The feed must be unfiltered.
-    fn share<K: Object>(self: &Arc<Self>, feed: &mut Feed<K>) {
+    /// Observes a kind through its informer instead of a separate watch. The informer must not have a selector.
+    fn share_informer<K: Object>(self: &Arc<Self>, source: &mut Source<K>) {
         self.shared.lock().push(Kind::of::<K>());
-        self.observe_feed(feed);
+        self.observe_informer(source);
     }
 
-    fn observe_feed<K: Object>(self: &Arc<Self>, feed: &mut Feed<K>) {
-        let (this, cache, kind) = (self.clone(), feed.cache.clone(), Kind::of::<K>());
-        feed.on_change(move |change| match change {
+    fn observe_informer<K: Object>(self: &Arc<Self>, source: &mut Source<K>) {
+        let (this, cache, kind) = (self.clone(), source.cache.clone(), Kind::of::<K>());
+        source.on_change(move |change| match change {
             Change::Deleted(old) => {
                 // An owner that is only missing from a list is looked up before its dependents are deleted.
                 let how = if cache.is_listing() { Graph::remove } else { Graph::mark_deleted };
@@ -108,19 +108,21 @@ impl Collector {
     }
 
     /// Starts and stops watches according to a discovery result.
-    pub fn follow(self: &Arc<Self>, discovered: Discovered, token: &CancellationToken) {
+    pub fn apply_discovery(self: &Arc<Self>, discovered: Discovery, token: &CancellationToken) {
         let is_shared =
             |kind: &Kind| self.shared.lock().iter().any(|it| it.group == kind.group && it.plural == kind.plural);
         let collectable = Vec::from_iter(discovered.kinds.iter().filter(|(name, served)| {
-            served.can(&["list", "watch", "delete"]) && !IGNORED.contains(&name.as_str()) && !is_shared(&served.kind)
+            served.supports(&["list", "watch", "delete"])
+                && !IGNORED_RESOURCES.contains(&name.as_str())
+                && !is_shared(&served.kind)
         }));
         let mut watched = self.watched.lock();
         watched.retain(|name, _| collectable.iter().any(|(served, _)| *served == name));
         for (name, served) in collectable {
-            let Watched { kind, .. } = watched.entry(name.clone()).or_insert_with(|| {
+            let MetadataWatch { kind, .. } = watched.entry(name.clone()).or_insert_with(|| {
                 let ((sender, synced), (kind, versions)) = (watch::channel(false), watch::channel(served.kind.clone()));
                 tokio::spawn(token.clone().run_until_cancelled_owned(self.clone().watch(versions, sender)));
-                Watched { kind, synced }
+                MetadataWatch { kind, synced }
             });
             kind.send_if_modified(|kind| std::mem::replace(kind, served.kind.clone()) != served.kind);
         }
@@ -133,7 +135,7 @@ impl Collector {
         let receivers = Vec::from_iter(self.watched.lock().iter().map(|(name, it)| (name.clone(), it.synced.clone())));
         let deadline = tokio::time::Instant::now() + INITIAL_SYNC_TIMEOUT;
         for (kind, mut receiver) in receivers {
-            // An error of the receiver means that the watch ended: nothing more will come.
+            // A receiver error means that the watch has ended, so there is nothing to wait for.
             if tokio::time::timeout_at(deadline, receiver.wait_for(|synced| *synced)).await.is_err() {
                 tracing::warn!(
                     kind,
@@ -146,20 +148,20 @@ impl Collector {
     /// Watches a resource across version changes. Its objects stay in the graph meanwhile, or their owners would be
     /// finalized too early.
     async fn watch(self: Arc<Self>, mut versions: watch::Receiver<Kind>, synced: watch::Sender<bool>) {
-        let mut seen = Seen::default();
+        let mut seen = KnownUids::default();
         loop {
             let kind = versions.borrow_and_update().clone();
-            let goes_on = tokio::select! {
+            let version_changed = tokio::select! {
                 changed = versions.changed() => changed.is_ok(),
                 () = self.watch_version(&kind, &mut seen, &synced) => false,
             };
-            if !goes_on {
+            if !version_changed {
                 return seen.all.iter().for_each(|uid| self.remove(uid, Graph::remove));
             }
         }
     }
 
-    async fn watch_version(&self, kind: &Kind, seen: &mut Seen, synced: &watch::Sender<bool>) {
+    async fn watch_version(&self, kind: &Kind, seen: &mut KnownUids, synced: &watch::Sender<bool>) {
         let api = request::metadata(self.executor.client(), kind);
         let mut config = watcher::Config::default();
         if *kind == Kind::of::<Lease>() && self.shares_node_leases.load(Ordering::Relaxed) {
@@ -169,13 +171,13 @@ impl Collector {
         while let Some(event) = events.next().await {
             match event {
                 Ok(event) => {
-                    if self.step(kind, event, seen) {
+                    if self.handle_event(kind, event, seen) {
                         synced.send_replace(true);
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%error, kind = %kind.plural, "metadata watch interrupted");
-                    // A kind that is no longer served must not hold up the others.
+                    // A kind that is no longer served must not delay the start of garbage collection.
                     if matches!(&error, watcher::Error::InitialListFailed(client::kube::Error::Api(status)) if status.code == 404)
                     {
                         synced.send_replace(true);
@@ -185,16 +187,16 @@ impl Collector {
         }
     }
 
-    fn step(&self, kind: &Kind, event: watcher::Event<Ownership>, seen: &mut Seen) -> bool {
+    fn handle_event(&self, kind: &Kind, event: watcher::Event<OwnerMetadata>, seen: &mut KnownUids) -> bool {
         if matches!(&*kind.kind, "CustomResourceDefinition" | "APIService") {
             // Changes of these, including their conditions, can add or remove resources.
             self.rediscover.notify_one();
         }
         match event {
-            watcher::Event::Init => seen.fresh.clear(),
+            watcher::Event::Init => seen.relisted.clear(),
             watcher::Event::InitApply(object) => {
                 let uid = self.observe(kind, &object.metadata);
-                seen.fresh.insert(uid.clone());
+                seen.relisted.insert(uid.clone());
                 seen.all.insert(uid);
             }
             watcher::Event::Apply(object) => {
@@ -207,10 +209,10 @@ impl Collector {
                 self.remove(&uid, Graph::mark_deleted);
             }
             watcher::Event::InitDone => {
-                let fresh = std::mem::take(&mut seen.fresh);
-                let gone: Vec<Uid> = seen.all.difference(&fresh).cloned().collect();
+                let relisted = std::mem::take(&mut seen.relisted);
+                let gone: Vec<Uid> = seen.all.difference(&relisted).cloned().collect();
                 gone.iter().for_each(|uid| self.remove(uid, Graph::remove));
-                seen.all = fresh;
+                seen.all = relisted;
                 return true;
             }
         }
@@ -220,8 +222,8 @@ impl Collector {
     fn observe(&self, kind: &Kind, metadata: &ObjectMeta) -> Uid {
         let node = Node::new(kind, metadata);
         let uid = node.uid.clone();
-        let woken = self.graph.lock().observe(node);
-        self.wake(woken);
+        let affected = self.graph.lock().observe(node);
+        self.enqueue(affected);
         uid
     }
 
@@ -230,13 +232,13 @@ impl Collector {
         if let (Some(wake), Some(namespace)) = (&self.namespaces, namespace) {
             wake(&namespace);
         }
-        let woken = how(&mut self.graph.lock(), uid);
-        self.wake(woken);
+        let affected = how(&mut self.graph.lock(), uid);
+        self.enqueue(affected);
     }
 
-    fn wake(&self, uids: Vec<Uid>) {
+    fn enqueue(&self, uids: Vec<Uid>) {
         let graph = self.graph.lock();
-        for node in uids.iter().filter_map(|uid| graph.node(uid)).filter(|node| !is_settled(&graph, node)) {
+        for node in uids.iter().filter_map(|uid| graph.node(uid)).filter(|node| !needs_no_work(&graph, node)) {
             self.work.add(client::Key::new(node.target.namespace.as_deref().unwrap_or_default(), &node.uid));
         }
     }
@@ -248,10 +250,10 @@ impl Collector {
             let Some(node) = graph.node(&uid) else { return Outcome::Done };
             (node.clone(), unverified_owners(&graph, node))
         };
-        let mut looked: HashMap<Uid, OwnerState> = HashMap::new();
+        let mut looked_up: HashMap<Uid, OwnerState> = HashMap::new();
         for (owner, cached) in owners {
             match self.look_up_owner(&node, &owner).await {
-                Ok(state) => drop(looked.insert(owner.uid.clone(), state)),
+                Ok(state) => drop(looked_up.insert(owner.uid.clone(), state)),
                 // The owner's deletion was observed, and its CRD has been deleted too.
                 Err(error) if cached != OwnerState::Unknown && error.is_unserved() => {}
                 Err(error) => {
@@ -267,18 +269,18 @@ impl Collector {
             let graph = self.graph.lock();
             let state = |owner: &OwnerReference| match graph.owner_state(&node, owner) {
                 OwnerState::Present => OwnerState::Present,
-                cached => looked.get(&owner.uid).copied().unwrap_or(cached),
+                cached => looked_up.get(&owner.uid).copied().unwrap_or(cached),
             };
             graph.plan(&uid, &state)
         };
-        self.wake(next);
+        self.enqueue(next);
         let done = self.executor.execute(&plan).await;
         match done.error {
             Some(error) => {
                 tracing::debug!(error = ?error, "garbage collection of an object failed");
                 Outcome::Retry
             }
-            None if looked.values().any(|state| *state == OwnerState::Present) && plan.ops.is_empty() => {
+            None if looked_up.values().any(|state| *state == OwnerState::Present) && plan.ops.is_empty() => {
                 Outcome::After(OWNER_RECHECK)
             }
             None => Outcome::Done,
@@ -330,7 +332,7 @@ fn unverified_owners(graph: &Graph, node: &Node) -> Vec<(OwnerReference, OwnerSt
 }
 
 /// Returns whether an object needs no work until it or one of its owners changes.
-fn is_settled(graph: &Graph, node: &Node) -> bool {
+fn needs_no_work(graph: &Graph, node: &Node) -> bool {
     let is_present = |owner| graph.owner_state(node, owner) == OwnerState::Present;
     // A cluster-scoped object may need an Event about a namespaced owner.
     !node.deleting && node.target.namespace.is_some() && node.owners.iter().all(is_present)
@@ -338,9 +340,9 @@ fn is_settled(graph: &Graph, node: &Node) -> bool {
 
 /// The UIDs of one kind, to detect after a relist which objects were deleted meanwhile.
 #[derive(Default)]
-struct Seen {
+struct KnownUids {
     all: HashSet<Uid>,
-    fresh: HashSet<Uid>,
+    relisted: HashSet<Uid>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -364,7 +366,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::discovery::Served;
+    use crate::discovery::ApiResourceInfo;
     use crate::testing;
 
     #[tokio::test(start_paused = true)]
@@ -372,8 +374,8 @@ mod tests {
         let (executor, _asked) = testing::executor(500, json!({"status": "Failure", "code": 500}));
         let collector = Collector::new(executor, testing::work(), Arc::default(), None);
         let verbs = ["list", "watch", "delete"].map(str::to_owned).to_vec();
-        let kinds = [("pods.".to_owned(), Served { kind: Kind::of::<Pod>(), namespaced: true, verbs })].into();
-        collector.follow(Discovered { kinds, ..Discovered::default() }, &CancellationToken::new());
+        let kinds = [("pods.".to_owned(), ApiResourceInfo { kind: Kind::of::<Pod>(), namespaced: true, verbs })].into();
+        collector.apply_discovery(Discovery { kinds, ..Discovery::default() }, &CancellationToken::new());
         assert!(tokio::time::timeout(INITIAL_SYNC_TIMEOUT / 2, collector.clone().synced()).await.is_err());
         assert!(tokio::time::timeout(INITIAL_SYNC_TIMEOUT * 2, collector.synced()).await.is_ok());
     }
@@ -400,7 +402,7 @@ mod tests {
             {
                 let (executor, asked) = testing::executor(code, json!({"code": code, "metadata": {"uid": uid}}));
                 let collector = Collector::new(executor, testing::work(), Arc::default(), None);
-                let pods = Served { kind: Kind::of::<Pod>(), namespaced: true, verbs: Vec::new() };
+                let pods = ApiResourceInfo { kind: Kind::of::<Pod>(), namespaced: true, verbs: Vec::new() };
                 collector.discovered.write().kinds.insert("pods.".to_owned(), pods);
                 collector.observe(&Kind::of::<Pod>(), &owner);
                 collector.observe(&Kind::of::<PersistentVolumeClaim>(), &claim);

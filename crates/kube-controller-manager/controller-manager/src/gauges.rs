@@ -27,10 +27,10 @@ impl Gauges {
     }
 
     /// Exports the gauges until the returned value is dropped.
-    pub fn show(&self, caches: &Caches) -> Arc<Caches> {
-        let shown = Arc::new(caches.clone());
-        *self.caches.lock() = Arc::downgrade(&shown);
-        shown
+    pub fn export(&self, caches: &Caches) -> Arc<Caches> {
+        let exported = Arc::new(caches.clone());
+        *self.caches.lock() = Arc::downgrade(&exported);
+        exported
     }
 }
 

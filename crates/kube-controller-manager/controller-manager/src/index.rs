@@ -10,7 +10,7 @@ use client::Change;
 use client::informer::Cached;
 use parking_lot::RwLock;
 
-use crate::informers::{Cache, Feed, Object};
+use crate::informers::{Cache, Object, Source};
 
 type Bucket<K> = HashSet<Cached<K>>;
 
@@ -26,14 +26,14 @@ impl<K> Clone for Index<K> {
 }
 
 impl<K: Object> Index<K> {
-    /// Creates an index of a feed. Call it before registering the handlers that read the index.
-    pub fn follow<I: IntoIterator<Item = String>>(
-        feed: &mut Feed<K>,
+    /// Creates an index that follows an informer's events. Call it before registering the handlers that read the index.
+    pub fn new<I: IntoIterator<Item = String>>(
+        source: &mut Source<K>,
         bucket: impl Fn(&K) -> I + Send + Sync + 'static,
     ) -> Self {
         let index = Self { buckets: Arc::default() };
-        let (kept, cache) = (index.clone(), feed.cache.clone());
-        feed.on_change(move |change| kept.apply(change, &cache, &|object| Vec::from_iter(bucket(object))));
+        let (kept, cache) = (index.clone(), source.cache.clone());
+        source.on_change(move |change| kept.apply(change, &cache, &|object| Vec::from_iter(bucket(object))));
         index
     }
 

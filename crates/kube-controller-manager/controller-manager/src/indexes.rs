@@ -9,26 +9,26 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::index::Index;
-use crate::informers::{Feed, Informers, Object};
+use crate::informers::{Informers, Object, Source};
 use crate::label_index::LabelIndex;
 
 /// Objects by their controller's UID, and orphans by namespace.
-pub struct Owned<K> {
+pub struct OwnerIndex<K> {
     by_owner: Index<K>,
     orphans: Index<K>,
 }
 
-impl<K> Clone for Owned<K> {
+impl<K> Clone for OwnerIndex<K> {
     fn clone(&self) -> Self {
         Self { by_owner: self.by_owner.clone(), orphans: self.orphans.clone() }
     }
 }
 
-impl<K: Object> Owned<K> {
-    fn follow(feed: &mut Feed<K>) -> Self {
+impl<K: Object> OwnerIndex<K> {
+    fn new(source: &mut Source<K>) -> Self {
         Self {
-            by_owner: Index::follow(feed, |object| object.controller().map(|owner| owner.uid.clone())),
-            orphans: Index::follow(feed, |object| object.controller().is_none().then(|| object.namespace().to_owned())),
+            by_owner: Index::new(source, |object| object.controller().map(|owner| owner.uid.clone())),
+            orphans: Index::new(source, |object| object.controller().is_none().then(|| object.namespace().to_owned())),
         }
     }
 
@@ -45,29 +45,29 @@ impl<K: Object> Owned<K> {
 
 #[derive(Clone)]
 pub struct Indexes {
-    pub pods: Owned<Pod>,
+    pub pods: OwnerIndex<Pod>,
     pub pods_by_node: Index<Pod>,
     pub labels: LabelIndex,
     /// Pods by `namespace/name` of their PVCs.
     pub pods_by_claim: Index<Pod>,
-    pub replica_sets: Owned<ReplicaSet>,
-    pub revisions: Owned<ControllerRevision>,
-    pub jobs: Owned<Job>,
+    pub replica_sets: OwnerIndex<ReplicaSet>,
+    pub revisions: OwnerIndex<ControllerRevision>,
+    pub jobs: OwnerIndex<Job>,
 }
 
 impl Indexes {
-    pub fn follow(informers: &mut Informers) -> Self {
+    pub fn new(informers: &mut Informers) -> Self {
         let node = |pod: &Pod| Some(pods::node_name(pod).to_owned()).filter(|name| !name.is_empty());
         Self {
-            pods: Owned::follow(&mut informers.pods),
-            pods_by_node: Index::follow(&mut informers.pods, node),
-            labels: LabelIndex::follow(informers),
-            pods_by_claim: Index::follow(&mut informers.pods, |pod| {
+            pods: OwnerIndex::new(&mut informers.pods),
+            pods_by_node: Index::new(&mut informers.pods, node),
+            labels: LabelIndex::new(informers),
+            pods_by_claim: Index::new(&mut informers.pods, |pod| {
                 Vec::from_iter(protection::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
             }),
-            replica_sets: Owned::follow(&mut informers.replica_sets),
-            revisions: Owned::follow(&mut informers.controller_revisions),
-            jobs: Owned::follow(&mut informers.jobs),
+            replica_sets: OwnerIndex::new(&mut informers.replica_sets),
+            revisions: OwnerIndex::new(&mut informers.controller_revisions),
+            jobs: OwnerIndex::new(&mut informers.jobs),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! One informer per kind, shared by all controllers.
 //!
-//! A kind the API server does not serve has an empty cache and
-//! never an event; its feed is started once discovery shows it.
+//! A kind that the API server does not serve has an empty cache and no events. Its informer starts once discovery lists
+//! the kind.
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,7 +41,7 @@ use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
 
-use crate::expectations::{Seen, Written};
+use crate::expectations::{CachedVersion, Written};
 
 /// The only namespace whose Leases are cached. Others are used for leader election, and change constantly.
 pub const NODE_LEASES: &str = "kube-node-lease";
@@ -97,7 +97,7 @@ impl<K> Object for K where
 {
 }
 
-/// Read access to a kind; empty while the kind is not served.
+/// Read access to the cache of one kind. It is empty while the kind is not served.
 pub struct Cache<K> {
     inner: Arc<Inner<K>>,
 }
@@ -106,7 +106,7 @@ struct Inner<K> {
     informer: OnceLock<Informer<K>>,
     /// The API and the stop token of the informer.
     source: OnceLock<(Api<K>, CancellationToken)>,
-    /// The highest resourceVersion any event carried.
+    /// The highest resourceVersion of any event so far.
     newest: AtomicU64,
     /// The object name to which the informer is restricted, if any.
     name: Option<&'static str>,
@@ -191,7 +191,7 @@ fn version<K: Meta>(object: &K) -> u64 {
 }
 
 /// An informer that has not started yet: its configuration, event handlers and cache.
-pub struct Feed<K> {
+pub struct Source<K> {
     pub cache: Cache<K>,
     handlers: Vec<Handler<K>>,
     api: fn(&Client) -> Api<K>,
@@ -202,7 +202,7 @@ pub struct Feed<K> {
     is_packed: bool,
 }
 
-impl<K: Object> Feed<K> {
+impl<K: Object> Source<K> {
     fn new() -> Self {
         Self {
             cache: Cache::new(None),
@@ -221,7 +221,7 @@ impl<K: Object> Feed<K> {
         Self { is_packed: true, ..Self::new() }
     }
 
-    /// Only objects of this name, in every namespace.
+    /// Watches only the objects with this name, in all namespaces.
     fn named(name: &'static str) -> Self {
         Self { cache: Cache::new(Some(name)), ..Self::selected(&format!("metadata.name={name}")) }
     }
@@ -235,18 +235,18 @@ impl<K: Object> Feed<K> {
     }
 
     #[cfg(test)]
-    pub fn tell(&self, change: &Change<K>) {
+    pub fn dispatch(&self, change: &Change<K>) {
         self.handlers.iter().for_each(|handler| handler(change));
     }
 }
 
-/// A type-erased [`Feed`].
-trait Startable: Send + Sync {
+/// A type-erased [`Source`].
+trait StartInformer: Send + Sync {
     fn kind(&self) -> Kind;
     fn start(self: Box<Self>, client: &Client, token: &CancellationToken);
 }
 
-impl<K: Object> Startable for Feed<K> {
+impl<K: Object> StartInformer for Source<K> {
     fn kind(&self) -> Kind {
         Kind::of::<K>()
     }
@@ -261,22 +261,22 @@ impl<K: Object> Startable for Feed<K> {
         });
         let builder = if is_packed { builder.packed() } else { builder };
         cache.inner.source.get_or_init(|| (api(client), token.clone()));
-        let told = cache.clone();
-        let tell = move |change: &Change<K>| {
+        let handler_cache = cache.clone();
+        let dispatch = move |change: &Change<K>| {
             // Handlers read the cache, whose informer is set only just after it has started.
-            told.inner.informer.wait();
-            told.inner.newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
+            handler_cache.inner.informer.wait();
+            handler_cache.inner.newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
             handlers.iter().for_each(|handler| handler(change));
         };
-        cache.inner.informer.get_or_init(|| builder.on_change(tell).start(token.clone()));
+        cache.inner.informer.get_or_init(|| builder.on_change(dispatch).start(token.clone()));
     }
 }
 
 macro_rules! informers {
-    ($($field:ident: $kind:ty = $feed:expr,)*) => {
-        /// The feeds, before they start.
+    ($($field:ident: $kind:ty = $source:expr,)*) => {
+        /// All informers, before they start.
         pub struct Informers {
-            $(pub $field: Feed<$kind>,)*
+            $(pub $field: Source<$kind>,)*
         }
 
         /// Read access to all informer caches.
@@ -287,7 +287,7 @@ macro_rules! informers {
 
         impl Default for Informers {
             fn default() -> Self {
-                Self { $($field: $feed,)* }
+                Self { $($field: $source,)* }
             }
         }
 
@@ -296,8 +296,8 @@ macro_rules! informers {
                 Caches { $($field: self.$field.cache.clone(),)* }
             }
 
-            pub fn into_pending(self) -> Pending {
-                Pending { feeds: vec![$(Box::new(self.$field) as Box<dyn Startable>,)*] }
+            pub fn into_pending(self) -> PendingInformers {
+                PendingInformers { sources: vec![$(Box::new(self.$field) as Box<dyn StartInformer>,)*] }
             }
         }
 
@@ -321,11 +321,11 @@ macro_rules! informers {
             }
 
             /// Whether a write is visible in the caches. True for a kind that is not cached.
-            pub fn show(&self, write: &Written) -> bool {
+            pub fn has_observed(&self, write: &Written) -> bool {
                 let kind = &write.kind;
                 $(if kind.kind == <$kind as k8s_openapi::Resource>::KIND
                     && kind.group == <$kind as k8s_openapi::Resource>::GROUP
-                    && let Some(is_visible) = look(&self.$field, write)
+                    && let Some(is_visible) = is_write_visible(&self.$field, write)
                 {
                     return is_visible;
                 })*
@@ -336,92 +336,96 @@ macro_rules! informers {
 }
 
 informers! {
-    pods: Pod = Feed { trim: controllers::pods::trim, fields: POD_FIELDS, ..Feed::packed() },
-    nodes: Node = Feed::new(),
-    namespaces: Namespace = Feed::new(),
-    services: Service = Feed { fields: Fields::All, ..Feed::new() },
-    endpoints: Endpoints = Feed::packed(),
-    endpoint_slices: EndpointSlice = Feed::new(),
-    deployments: Deployment = Feed::packed(),
-    replica_sets: ReplicaSet = Feed::packed(),
-    replication_controllers: ReplicationController = Feed::new(),
-    daemon_sets: DaemonSet = Feed::new(),
-    stateful_sets: StatefulSet = Feed::new(),
-    controller_revisions: ControllerRevision = Feed::new(),
-    jobs: Job = Feed::new(),
-    cron_jobs: CronJob = Feed::new(),
-    service_accounts: ServiceAccount = Feed::new(),
-    token_secrets: Secret = Feed::selected(&format!("type={}", controllers::service_account_token::SECRET_TYPE)),
-    config_maps: ConfigMap = Feed::named(controllers::service_account::ROOT_CA),
-    cluster_infos: ConfigMap = Feed::named(controllers::bootstrap_token::CLUSTER_INFO),
-    token_tracking: ConfigMap = Feed {
+    pods: Pod = Source { trim: controllers::pods::trim, fields: POD_FIELDS, ..Source::packed() },
+    nodes: Node = Source::new(),
+    namespaces: Namespace = Source::new(),
+    services: Service = Source { fields: Fields::All, ..Source::new() },
+    endpoints: Endpoints = Source::packed(),
+    endpoint_slices: EndpointSlice = Source::new(),
+    deployments: Deployment = Source::packed(),
+    replica_sets: ReplicaSet = Source::packed(),
+    replication_controllers: ReplicationController = Source::new(),
+    daemon_sets: DaemonSet = Source::new(),
+    stateful_sets: StatefulSet = Source::new(),
+    controller_revisions: ControllerRevision = Source::new(),
+    jobs: Job = Source::new(),
+    cron_jobs: CronJob = Source::new(),
+    service_accounts: ServiceAccount = Source::new(),
+    token_secrets: Secret = Source::selected(&format!("type={}", controllers::service_account_token::SECRET_TYPE)),
+    config_maps: ConfigMap = Source::named(controllers::service_account::ROOT_CA),
+    cluster_infos: ConfigMap = Source::named(controllers::bootstrap_token::CLUSTER_INFO),
+    token_tracking: ConfigMap = Source {
         api: |client| Api::namespaced(client.clone(), "kube-system"),
-        ..Feed::named(controllers::legacy_token::TRACKING)
+        ..Source::named(controllers::legacy_token::TRACKING_MAP)
     },
-    bootstrap_tokens: Secret = Feed {
+    bootstrap_tokens: Secret = Source {
         api: |client| Api::namespaced(client.clone(), "kube-system"),
-        ..Feed::selected(&format!("type={}", controllers::bootstrap_token::SECRET_TYPE))
+        ..Source::selected(&format!("type={}", controllers::bootstrap_token::SECRET_TYPE))
     },
-    leases: Lease = Feed { api: |client| Api::namespaced(client.clone(), NODE_LEASES), ..Feed::new() },
-    claims: PersistentVolumeClaim = Feed::new(),
-    device_claims: ResourceClaim = Feed::new(),
-    device_classes: DeviceClass = Feed::new(),
-    claim_templates: ResourceClaimTemplate = Feed::new(),
-    resource_slices: ResourceSlice = Feed::new(),
-    taint_rules: DeviceTaintRule = Feed::new(),
-    migrations: StorageVersionMigration = Feed::new(),
-    volumes: PersistentVolume = Feed::new(),
-    attachments: VolumeAttachment = Feed::new(),
-    drivers: CSIDriver = Feed::new(),
-    storage_classes: StorageClass = Feed::new(),
-    attributes_classes: VolumeAttributesClass = Feed::new(),
-    pod_groups: PodGroup = Feed::new(),
-    budgets: PodDisruptionBudget = Feed::new(),
-    autoscalers: HorizontalPodAutoscaler = Feed::new(),
-    signing_requests: CertificateSigningRequest = Feed::new(),
-    trust_bundles: ClusterTrustBundle = Feed::selected(&format!("spec.signerName={}", controllers::pod_certificates::SERVING_SIGNER)),
-    certificate_requests: PodCertificateRequest = Feed { fields: Fields::Only(&[METADATA]), ..Feed::new() },
-    resource_quotas: ResourceQuota = Feed::new(),
-    cluster_roles: ClusterRole = Feed::new(),
-    service_cidrs: ServiceCIDR = Feed::new(),
-    ip_addresses: IPAddress = Feed::new(),
+    leases: Lease = Source { api: |client| Api::namespaced(client.clone(), NODE_LEASES), ..Source::new() },
+    claims: PersistentVolumeClaim = Source::new(),
+    device_claims: ResourceClaim = Source::new(),
+    device_classes: DeviceClass = Source::new(),
+    claim_templates: ResourceClaimTemplate = Source::new(),
+    resource_slices: ResourceSlice = Source::new(),
+    taint_rules: DeviceTaintRule = Source::new(),
+    migrations: StorageVersionMigration = Source::new(),
+    volumes: PersistentVolume = Source::new(),
+    attachments: VolumeAttachment = Source::new(),
+    drivers: CSIDriver = Source::new(),
+    storage_classes: StorageClass = Source::new(),
+    attributes_classes: VolumeAttributesClass = Source::new(),
+    pod_groups: PodGroup = Source::new(),
+    budgets: PodDisruptionBudget = Source::new(),
+    autoscalers: HorizontalPodAutoscaler = Source::new(),
+    signing_requests: CertificateSigningRequest = Source::new(),
+    trust_bundles: ClusterTrustBundle = Source::selected(&format!("spec.signerName={}", controllers::pod_certificates::SERVING_SIGNER)),
+    certificate_requests: PodCertificateRequest = Source { fields: Fields::Only(&[METADATA]), ..Source::new() },
+    resource_quotas: ResourceQuota = Source::new(),
+    cluster_roles: ClusterRole = Source::new(),
+    service_cidrs: ServiceCIDR = Source::new(),
+    ip_addresses: IPAddress = Source::new(),
 }
 
-fn look<K: Object>(cache: &Cache<K>, write: &Written) -> Option<bool> {
+fn is_write_visible<K: Object>(cache: &Cache<K>, write: &Written) -> Option<bool> {
     let informer = cache.inner.informer.get().filter(|_| cache.inner.name.is_none_or(|name| name == write.key.name))?;
-    let seen =
-        |object: Arc<K>| Seen { uid: object.uid().to_owned(), version: version(&*object), deleting: object.deleting() };
+    let seen = |object: Arc<K>| CachedVersion {
+        uid: object.uid().to_owned(),
+        version: version(&*object),
+        deleting: object.deleting(),
+    };
     let is_visible =
         || write.is_visible(cache.get(&write.key).map(seen).as_ref(), cache.inner.newest.load(Ordering::Acquire));
     // Wait until the informer is idle: indexes lag behind the cache, and a list is not ordered by resourceVersion.
     Some(informer.settled(is_visible).unwrap_or(false))
 }
 
-/// Feeds whose kinds have not been seen in discovery yet.
-pub struct Pending {
-    feeds: Vec<Box<dyn Startable>>,
+/// The informers whose kinds have not appeared in discovery yet.
+pub struct PendingInformers {
+    sources: Vec<Box<dyn StartInformer>>,
 }
 
-impl Pending {
-    /// Drops the feeds of kinds whose gate is off.
+impl PendingInformers {
+    /// Drops the informers of kinds whose feature gate is off.
     pub fn enabled_by(mut self, features: Features) -> Self {
-        self.feeds.retain(|feed| GATED.iter().all(|&(kind, gate)| feed.kind().kind != kind || features.is_on(gate)));
+        self.sources
+            .retain(|source| GATED.iter().all(|&(kind, gate)| source.kind().kind != kind || features.is_on(gate)));
         self
     }
 
     /// Starts the informers of the kinds that are served.
     pub fn start_served(&mut self, served: impl Fn(&Kind) -> bool, client: &Client, token: &CancellationToken) {
-        for feed in self.feeds.extract_if(.., |feed| served(&feed.kind())) {
-            feed.start(client, token);
+        for source in self.sources.extract_if(.., |source| served(&source.kind())) {
+            source.start(client, token);
         }
     }
 
     pub fn groups(&self) -> Vec<String> {
-        self.feeds.iter().map(|feed| feed.kind().group.into_owned()).collect()
+        self.sources.iter().map(|source| source.kind().group.into_owned()).collect()
     }
 
     pub fn kinds(&self) -> Vec<String> {
-        self.feeds.iter().map(|feed| feed.kind().plural.into_owned()).collect()
+        self.sources.iter().map(|source| source.kind().plural.into_owned()).collect()
     }
 }
 
@@ -451,9 +455,9 @@ mod tests {
         let service = tower::service_fn(move |_: http::Request<client::kube::client::Body>| {
             std::future::ready(list.take().map(http::Response::new).ok_or("no watch"))
         });
-        let feed = Informers::default().pods;
-        let cache = feed.cache.clone();
-        Box::new(feed).start(&Client::new(service, "default"), &CancellationToken::new());
+        let source = Informers::default().pods;
+        let cache = source.cache.clone();
+        Box::new(source).start(&Client::new(service, "default"), &CancellationToken::new());
         cache.catch_up(0).await;
         let mut expected: Pod = serde_json::from_value(pod).expect("a pod");
         controllers::pods::trim(&mut expected);
@@ -471,9 +475,9 @@ mod tests {
                 body.map(|body| http::Response::new(format!("{body}\n"))).ok_or("overloaded")
             }
         });
-        let feed = Informers::default().leases;
-        let cache = feed.cache.clone();
-        Box::new(feed).start(&Client::new(service, "default"), &CancellationToken::new());
+        let source = Informers::default().leases;
+        let cache = source.cache.clone();
+        Box::new(source).start(&Client::new(service, "default"), &CancellationToken::new());
         cache.catch_up(0).await;
         let check = cache.catch_up_if_responsive(Duration::from_secs(5));
         assert!(tokio::time::timeout(Duration::from_secs(60), check).await.is_err());

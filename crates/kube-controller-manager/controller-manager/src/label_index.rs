@@ -24,33 +24,33 @@ pub struct LabelIndex {
 
 type Label<'a> = (&'a String, &'a String);
 
-fn bucket(namespace: &str, (key, value): Label<'_>) -> String {
+fn label_key(namespace: &str, (key, value): Label<'_>) -> String {
     [namespace, "/", key, "=", value].concat()
 }
 
-fn buckets(pod: &Pod) -> Vec<String> {
-    pod.metadata.labels.iter().flatten().map(|label| bucket(pod.namespace(), label)).collect()
+fn label_keys(pod: &Pod) -> Vec<String> {
+    pod.metadata.labels.iter().flatten().map(|label| label_key(pod.namespace(), label)).collect()
 }
 
 impl LabelIndex {
-    pub fn follow(informers: &mut Informers) -> Self {
+    pub fn new(informers: &mut Informers) -> Self {
         Self {
             all_pods: informers.pods.cache.clone(),
-            pods: Index::follow(&mut informers.pods, buckets),
-            replica_sets: Index::follow(&mut informers.replica_sets, |set| {
+            pods: Index::new(&mut informers.pods, label_keys),
+            replica_sets: Index::new(&mut informers.replica_sets, |set| {
                 let required = set.spec.selector.match_labels.as_ref();
                 let label = required.and_then(|all| all.get_key_value(POD_TEMPLATE_HASH).or(all.first_key_value()));
-                Some(label.map_or_else(|| set.namespace().to_owned(), |label| bucket(set.namespace(), label)))
+                Some(label.map_or_else(|| set.namespace().to_owned(), |label| label_key(set.namespace(), label)))
             }),
-            services: Index::follow(&mut informers.services, |service| {
-                Some(bucket(service.namespace(), service_pods::managed_selector(service)?.first_key_value()?))
+            services: Index::new(&mut informers.services, |service| {
+                Some(label_key(service.namespace(), service_pods::managed_selector(service)?.first_key_value()?))
             }),
         }
     }
 
     /// Returns at least the pods that have all `required` labels. The caller applies the whole selector.
     pub fn candidates<'a>(&self, namespace: &str, required: impl IntoIterator<Item = Label<'a>>) -> Vec<Arc<Pod>> {
-        match required.into_iter().map(|label| bucket(namespace, label)).min_by_key(|name| self.pods.count(name)) {
+        match required.into_iter().map(|label| label_key(namespace, label)).min_by_key(|name| self.pods.count(name)) {
             Some(smallest) => self.pods.get(&smallest),
             None => self.all_pods.list_in(namespace),
         }
@@ -67,7 +67,7 @@ impl LabelIndex {
 
     /// Returns the ReplicaSets that select a pod.
     pub fn replica_sets_of(&self, pod: &Pod) -> Vec<Arc<ReplicaSet>> {
-        let names = buckets(pod).into_iter().chain([pod.namespace().to_owned()]);
+        let names = label_keys(pod).into_iter().chain([pod.namespace().to_owned()]);
         let mut sets = Vec::from_iter(names.flat_map(|name| self.replica_sets.get(&name)));
         sets.retain(|set| selector::matches(&set.spec.selector, pod.metadata.labels.as_ref()));
         sets
@@ -75,7 +75,7 @@ impl LabelIndex {
 
     /// Returns the Services that select a pod.
     pub fn services_of(&self, pod: &Pod) -> Vec<Arc<Service>> {
-        let candidates = buckets(pod).into_iter().flat_map(|name| self.services.get(&name));
+        let candidates = label_keys(pod).into_iter().flat_map(|name| self.services.get(&name));
         candidates.filter(|service| service_pods::selects(service, pod)).collect()
     }
 }
@@ -95,17 +95,17 @@ mod tests {
     #[test]
     fn matches_follow_label_changes_within_a_namespace() {
         let mut informers = Informers::default();
-        let index = LabelIndex::follow(&mut informers);
+        let index = LabelIndex::new(&mut informers);
         let service = br#"{"metadata": {"namespace": "x"}, "spec": {"selector": {"app": "shop", "tier": "web"}}}"#;
         let service: Arc<Service> = Arc::new(serde_json::from_slice(service).expect("a Service"));
-        informers.services.tell(&Change::Added(service.clone()));
+        informers.services.dispatch(&Change::Added(service.clone()));
         for (pod, services) in [(pod("x", "a", "web"), 1), (pod("x", "b", "db"), 0), (pod("y", "c", "web"), 0)] {
             assert_eq!(index.services_of(&pod).len(), services);
-            informers.pods.tell(&Change::Added(pod));
+            informers.pods.dispatch(&Change::Added(pod));
         }
         assert_eq!(index.pods_of(&service), [pod("x", "a", "web")]);
-        informers.pods.tell(&Change::Updated { old: pod("x", "a", "web"), new: pod("x", "a", "db") });
-        informers.pods.tell(&Change::Updated { old: pod("x", "b", "db"), new: pod("x", "b", "web") });
+        informers.pods.dispatch(&Change::Updated { old: pod("x", "a", "web"), new: pod("x", "a", "db") });
+        informers.pods.dispatch(&Change::Updated { old: pod("x", "b", "db"), new: pod("x", "b", "web") });
         assert_eq!(index.pods_of(&service), [pod("x", "b", "web")]);
     }
 
@@ -116,9 +116,9 @@ mod tests {
             json!({"matchExpressions": [{"key": "tier", "operator": "NotIn", "values": ["db"]}]}),
         ] {
             let mut informers = Informers::default();
-            let index = LabelIndex::follow(&mut informers);
+            let index = LabelIndex::new(&mut informers);
             let set = json!({"metadata": {"namespace": "x"}, "spec": {"selector": selector}});
-            informers.replica_sets.tell(&Change::Added(serde_json::from_value(set).expect("a ReplicaSet")));
+            informers.replica_sets.dispatch(&Change::Added(serde_json::from_value(set).expect("a ReplicaSet")));
             let pods = [pod("x", "a", "web"), pod("x", "b", "db"), pod("y", "c", "web")];
             assert_eq!(pods.map(|pod| index.replica_sets_of(&pod).len()), [1, 0, 0]);
         }

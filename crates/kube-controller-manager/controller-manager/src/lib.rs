@@ -45,18 +45,18 @@ use crate::manager::Manager;
 
 const NAME: &str = "kube-controller-manager";
 /// The namespace of the controllers' ServiceAccounts.
-const ACCOUNTS: &str = "kube-system";
+const KUBE_SYSTEM: &str = "kube-system";
 
 /// Runs until the token is cancelled. After losing the Lease, it discards its state and becomes a standby again.
 pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let limit = args.controller_shutdown_timeout;
-    let overdue = async {
+    let shutdown_timeout = async {
         token.cancelled().await;
         tokio::time::sleep(limit).await;
     };
     tokio::select! {
         result = Box::pin(run_controllers(args, token.clone())) => result,
-        () = overdue, if !limit.is_zero() => anyhow::bail!("controllers did not stop within {limit:?}"),
+        () = shutdown_timeout, if !limit.is_zero() => anyhow::bail!("controllers did not stop within {limit:?}"),
     }
 }
 
@@ -65,10 +65,10 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
 /// # Errors
 /// Returns the error with which [`run`] would refuse them.
 pub fn validate(args: Args) -> anyhow::Result<()> {
-    checked(args).map(drop)
+    validated_flags(args).map(drop)
 }
 
-fn checked(mut args: Args) -> anyhow::Result<Flags> {
+fn validated_flags(mut args: Args) -> anyhow::Result<Flags> {
     args.serving.inherit_in_cluster(&args.kubeconfig);
     args.candidacy.fit_defaults(
         args.leader_elect_lease_duration,
@@ -79,11 +79,11 @@ fn checked(mut args: Args) -> anyhow::Result<Flags> {
 }
 
 async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
-    let flags = checked(args)?;
+    let flags = validated_flags(args)?;
     let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
     let flags = Arc::new(flags.with_default_root_ca(&trusted));
     let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
-    let as_accounts = || client::Accounts::connect(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());
+    let as_accounts = || client::Accounts::connect(&flags.kubeconfig, &flags.master, NAME, KUBE_SYSTEM, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
     daemon::z_pages::register(&health, NAME, Args::command);

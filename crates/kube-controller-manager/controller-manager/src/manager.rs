@@ -34,12 +34,12 @@ use crate::namespace::{self, Namespaces};
 use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
 use crate::storage_migration::{self, Migrator};
-use crate::work::{Clock, Metrics, Runner, Work};
+use crate::work::{Clock, Metrics, Runner, WorkQueue};
 
-/// Keys of deleted objects accumulate in a standby's queues. It rebuilds its state once the queues hold this many keys
-/// more than twice their first count.
-const SPARE_KEYS: usize = 100_000;
-const COUNT_KEYS: Duration = Duration::from_secs(60);
+/// Keys of deleted objects accumulate in a standby's queues. The standby restarts with empty queues once they hold
+/// twice their initial number of keys plus this many.
+const MAX_EXTRA_KEYS: usize = 100_000;
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the client of a ServiceAccount, given its name.
 type Accounts = Box<dyn Fn(&str) -> Client + Send + Sync>;
@@ -59,7 +59,7 @@ pub struct Manager {
     pub tenure: Tenure,
 }
 
-/// Controllers that are ready to begin. Their caches are kept current until this is dropped.
+/// Controllers that are built but have no workers yet. Their caches are kept current until this is dropped.
 pub struct Standby<'a> {
     manager: &'a Manager,
     caches: Caches,
@@ -112,7 +112,7 @@ impl Manager {
     /// Runs the controllers without leader election, until the token is cancelled. Requests in flight are completed.
     pub async fn run(&self, token: CancellationToken) {
         if let Some(standby) = self.stand_by(&token).await {
-            standby.work(0).await;
+            standby.run_workers(0).await;
         }
     }
 
@@ -130,7 +130,7 @@ impl Manager {
             term,
             watching: watching.clone(),
         };
-        let indexes = Indexes::follow(&mut informers);
+        let indexes = Indexes::new(&mut informers);
         standby.add_table(&mut informers, &indexes, &counted);
         standby.add_autoscalers(&mut informers, &indexes);
         standby.add_migrator(&mut informers);
@@ -156,7 +156,7 @@ impl Manager {
         Some(standby)
     }
 
-    fn collects(&self) -> bool {
+    fn runs_gc(&self) -> bool {
         self.flags.enable_garbage_collector && self.flags.enables(GARBAGE_COLLECTOR.0, GARBAGE_COLLECTOR.1)
     }
 }
@@ -171,15 +171,15 @@ impl Standby<'_> {
     /// pods.
     pub async fn take_over(&self, leading: CancellationToken) {
         let end = self.term.run_until_cancelled(leading.cancelled()).map(|_| self.term.cancel());
-        tokio::join!(self.work(LATEST), end);
+        tokio::join!(self.run_workers(LATEST), end);
     }
 
-    async fn work(&self, revision: u64) {
+    async fn run_workers(&self, revision: u64) {
         self.manager.samples.mute(false);
         if self.term.run_until_cancelled(self.caches.catch_up(revision)).await.is_none() {
             return;
         }
-        let _shown = self.manager.gauges.show(&self.caches);
+        let _exported = self.manager.gauges.export(&self.caches);
         let mut tasks = JoinSet::from_iter(self.pools.iter().map(|pool| pool()));
         tracing::info!("controllers running");
         if self.term.run_until_cancelled(self.caches.catch_up_secrets(revision)).await.is_some() {
@@ -198,7 +198,13 @@ impl Standby<'_> {
             .until(self.term(), self.manager.tenure.clone())
     }
 
-    fn pool<T, Fut>(&self, work: Work, workers: usize, controller: Arc<T>, sync: fn(Arc<T>, Key) -> Fut) -> WorkerPool
+    fn pool<T, Fut>(
+        &self,
+        work: WorkQueue,
+        workers: usize,
+        controller: Arc<T>,
+        sync: fn(Arc<T>, Key) -> Fut,
+    ) -> WorkerPool
     where
         T: Send + Sync + 'static,
         Fut: Future<Output = Outcome> + Send + 'static,
@@ -240,13 +246,13 @@ impl Standby<'_> {
     fn add_namespaces(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {
         let &Manager { ref flags, ref metrics, clock, .. } = self.manager;
         flags.enables(NAMESPACE.0, NAMESPACE.1).then(|| {
-            let work = Work::new("namespace", metrics);
+            let work = WorkQueue::new("namespace", metrics);
             namespace::watch(informers, &self.caches, &work, clock);
             let (executor, caches) = (self.executor(NAMESPACE.0, NAMESPACE.0), self.caches.clone());
             let namespaces =
-                Arc::new(Namespaces { executor, caches, clock, gc_reports_deletions: self.manager.collects() });
+                Arc::new(Namespaces { executor, caches, clock, gc_reports_deletions: self.manager.runs_gc() });
             self.pools.push(self.pool(work.clone(), flags.concurrent_namespace_syncs, namespaces, Namespaces::sync));
-            namespace::waking(&self.caches, &work, clock)
+            namespace::deletion_handler(&self.caches, &work, clock)
         })
     }
 
@@ -255,7 +261,7 @@ impl Standby<'_> {
         if !flags.enables(AUTOSCALER.0, AUTOSCALER.1) {
             return;
         }
-        let work = Work::new("horizontalpodautoscaler", metrics);
+        let work = WorkQueue::new("horizontalpodautoscaler", metrics);
         autoscaler::watch(informers, &work);
         let autoscalers = Autoscalers {
             executor: self.executor("horizontal-pod-autoscaler", "horizontal-pod-autoscaler"),
@@ -282,15 +288,15 @@ impl Standby<'_> {
         if flags.is_gated_off(MIGRATOR.0) || !flags.enables(MIGRATOR.0, MIGRATOR.1) {
             return;
         }
-        let work = Work::new(MIGRATOR.0, metrics);
+        let work = WorkQueue::new(MIGRATOR.0, metrics);
         storage_migration::watch(informers, &work);
         let migrator = Arc::new(Migrator::new(self.executor(MIGRATOR.0, MIGRATOR.0), *clock));
         self.pools.push(self.pool(work, storage_migration::WORKERS, migrator, Migrator::sync));
     }
 
     fn add_collector(&mut self, rediscover: &Arc<Notify>, emptied: Option<namespace::Wake>) -> Option<Arc<Collector>> {
-        self.manager.collects().then(|| {
-            let work = Work::new("garbage_collector_attempt_to_delete", &self.manager.metrics);
+        self.manager.runs_gc().then(|| {
+            let work = WorkQueue::new("garbage_collector_attempt_to_delete", &self.manager.metrics);
             let executor = self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector");
             let collector = Collector::new(executor, work.clone(), rediscover.clone(), emptied);
             let pool = self.pool(work, self.manager.flags.concurrent_gc_syncs, collector.clone(), Collector::sync);
@@ -310,13 +316,13 @@ impl Drop for Standby<'_> {
     }
 }
 
-/// Ends the term of a standby whose queues have grown beyond [`SPARE_KEYS`]. Returns soon after its workers start.
+/// Ends the term of a standby whose queues have grown beyond [`MAX_EXTRA_KEYS`]. Returns soon after its workers start.
 async fn limit_standby_queues(queues: Metrics, term: CancellationToken) {
     let mut first = None;
     loop {
-        tokio::time::sleep(COUNT_KEYS).await;
+        tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
         let Some(keys) = queues.held_keys() else { return };
-        if keys > 2 * *first.get_or_insert(keys) + SPARE_KEYS {
+        if keys > 2 * *first.get_or_insert(keys) + MAX_EXTRA_KEYS {
             tracing::info!(keys, "standby work queues grew too large; restarting with empty queues");
             return term.cancel();
         }
@@ -330,11 +336,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_queues_of_a_standby_are_bounded() {
         let (queues, term) = (Metrics::register(Health::new().metrics()), CancellationToken::new());
-        let work = Work::new("job", &queues);
+        let work = WorkQueue::new("job", &queues);
         tokio::spawn(limit_standby_queues(queues, term.clone()));
-        for (keys, is_over) in [(0..10, false), (10..SPARE_KEYS + 20, false), (SPARE_KEYS..SPARE_KEYS + 21, true)] {
+        for (keys, is_over) in
+            [(0..10, false), (10..MAX_EXTRA_KEYS + 20, false), (MAX_EXTRA_KEYS..MAX_EXTRA_KEYS + 21, true)]
+        {
             keys.for_each(|name| work.add(Key::new("", &name.to_string())));
-            assert_eq!(tokio::time::timeout(2 * COUNT_KEYS, term.cancelled()).await.is_ok(), is_over);
+            assert_eq!(tokio::time::timeout(2 * QUEUE_CHECK_INTERVAL, term.cancelled()).await.is_ok(), is_over);
         }
     }
 }

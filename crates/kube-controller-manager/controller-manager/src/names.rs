@@ -13,10 +13,10 @@ pub const GATED: &[(&[&str], features::Gate)] = &[
 ];
 
 /// Controllers that `--controllers=*` does not enable, because they are only needed with bootstrap tokens.
-pub const ONLY_BY_NAME: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
+pub const DISABLED_BY_DEFAULT: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
 
 /// The names and aliases of upstream controllers that do not exist here. `--controllers` may disable them.
-pub const ABSENT: &[&str] = &[
+pub const UPSTREAM_ONLY: &[&str] = &[
     "cloud-node-lifecycle",
     "cloud-node-lifecycle-controller",
     "node-route-controller",

@@ -15,11 +15,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
 use serde::Deserialize;
 
-use crate::discovery::{self, Discovered, Served, discover};
+use crate::discovery::{self, ApiResourceInfo, Discovery, discover};
 use crate::executor::Executor;
 use crate::informers::{Caches, Informers};
 use crate::request;
-use crate::work::{Clock, Work};
+use crate::work::{Clock, WorkQueue};
 
 /// As upstream, a deleted namespace keeps its contents this long. `kubectl delete -f` relies on that: it deletes a
 /// manifest's Namespace first, and fails if the other objects are gone before it reaches them.
@@ -32,7 +32,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// watched.
 const LONGEST_WAIT_WITH_GC: Duration = Duration::from_secs(300);
 /// The Accept header that asks for metadata only.
-const PARTIAL: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
 pub struct Namespaces {
     pub executor: Executor,
@@ -44,7 +44,7 @@ pub struct Namespaces {
 
 /// The parts of a list response that are needed here.
 #[derive(Deserialize)]
-struct Listed {
+struct MetadataList {
     items: Option<Vec<Item>>,
 }
 
@@ -63,14 +63,14 @@ struct ItemMeta {
 }
 
 /// Queues a terminating namespace when it changes, or when one of its pods is deleted.
-pub fn watch(informers: &mut Informers, caches: &Caches, work: &Work, clock: Clock) {
-    let waker = work.clone();
+pub fn watch(informers: &mut Informers, caches: &Caches, work: &WorkQueue, clock: Clock) {
+    let queue = work.clone();
     informers.namespaces.on_change(move |change| {
         if change.object().deleting() && !matches!(change, Change::Deleted(_)) {
-            waker.add(Key::of(change.object().as_ref()));
+            queue.add(Key::of(change.object().as_ref()));
         }
     });
-    let wake = waking(caches, work, clock);
+    let wake = deletion_handler(caches, work, clock);
     informers.pods.on_change(move |change| {
         if let Change::Deleted(pod) = change {
             wake(pod.namespace());
@@ -81,13 +81,13 @@ pub fn watch(informers: &mut Informers, caches: &Caches, work: &Work, clock: Clo
 /// A callback that receives the namespace of each deleted object.
 pub type Wake = Box<dyn Fn(&str) + Send + Sync>;
 
-pub fn waking(caches: &Caches, work: &Work, clock: Clock) -> Wake {
+pub fn deletion_handler(caches: &Caches, work: &WorkQueue, clock: Clock) -> Wake {
     let (namespaces, work) = (caches.namespaces.clone(), work.clone());
     Box::new(move |name| {
         let key = Key::new("", name);
         // The delay batches consecutive deletions into one sync.
         if let Some(namespace) = namespaces.get(&key).filter(|namespace| namespace.deleting()) {
-            work.add_after(key, wait(&namespace, clock()).min(LONGEST_WAIT));
+            work.add_after(key, resync_delay(&namespace, clock()).min(LONGEST_WAIT));
         }
     })
 }
@@ -106,11 +106,11 @@ impl Namespaces {
             Err(_) => return Outcome::Retry,
         }
         let now = (self.clock)();
-        let findings = match discover(self.executor.client()).await {
-            Ok(discovered) => self.empty(&namespace, &discovered).await,
+        let result = match discover(self.executor.client()).await {
+            Ok(discovered) => self.delete_content(&namespace, &discovered).await,
             Err(error) => DeletionResult { discovery_error: Some(error.to_string()), ..DeletionResult::default() },
         };
-        self.conclude(&namespace, &findings, now).await
+        self.write_result(&namespace, &result, now).await
     }
 
     /// Asks the API server, because the name may have been reused, or a restore may have undone the deletion.
@@ -119,8 +119,8 @@ impl Namespaces {
         Ok(live.is_some_and(|live| api::meta::uid(&live) == namespace.uid() && api::meta::is_deleting(&live)))
     }
 
-    async fn conclude(&self, namespace: &Namespace, findings: &DeletionResult, now: Timestamp) -> Outcome {
-        let plan: Plan = plan(namespace, findings, now);
+    async fn write_result(&self, namespace: &Namespace, result: &DeletionResult, now: Timestamp) -> Outcome {
+        let plan: Plan = plan(namespace, result, now);
         let done = self.executor.execute(&plan).await;
         if let Some(error) = done.error {
             tracing::debug!(
@@ -129,41 +129,42 @@ impl Namespaces {
             );
             return Outcome::Retry;
         }
-        let may_rest =
-            self.gc_reports_deletions && findings.discovery_error.is_none() && findings.delete_error.is_none();
-        let wait = wait(namespace, now).clamp(FIRST_WAIT, if may_rest { LONGEST_WAIT_WITH_GC } else { LONGEST_WAIT });
-        if findings.is_empty() { Outcome::Done } else { Outcome::After(wait) }
+        let can_wait_longer =
+            self.gc_reports_deletions && result.discovery_error.is_none() && result.delete_error.is_none();
+        let wait = resync_delay(namespace, now)
+            .clamp(FIRST_WAIT, if can_wait_longer { LONGEST_WAIT_WITH_GC } else { LONGEST_WAIT });
+        if result.is_empty() { Outcome::Done } else { Outcome::After(wait) }
     }
 
-    async fn empty(&self, namespace: &Namespace, discovered: &Discovered) -> DeletionResult {
-        let mut findings =
-            DeletionResult { discovery_error: undiscovered(&discovered.errors), ..DeletionResult::default() };
-        let wanted = |served: &&Served| served.namespaced && served.can(&["list", "delete"]);
-        let is_pod = |served: &Served| served.kind.group.is_empty() && served.kind.plural == "pods";
-        let (pods, others): (Vec<&Served>, Vec<&Served>) =
+    async fn delete_content(&self, namespace: &Namespace, discovered: &Discovery) -> DeletionResult {
+        let mut result =
+            DeletionResult { discovery_error: discovery_error(&discovered.errors), ..DeletionResult::default() };
+        let wanted = |served: &&ApiResourceInfo| served.namespaced && served.supports(&["list", "delete"]);
+        let is_pod = |served: &ApiResourceInfo| served.kind.group.is_empty() && served.kind.plural == "pods";
+        let (pods, others): (Vec<&ApiResourceInfo>, Vec<&ApiResourceInfo>) =
             discovered.kinds.values().filter(wanted).partition(|served| is_pod(served));
-        let mut failures = self.empty_kinds(namespace, &pods, &mut findings).await;
+        let mut failures = self.delete_kinds(namespace, &pods, &mut result).await;
         // Pods are deleted first, so that objects that protect them, such as NetworkPolicies, stay while they run
         // (KEP-5080).
-        if failures.is_empty() && findings.remaining.is_empty() {
-            failures = self.empty_kinds(namespace, &others, &mut findings).await;
+        if failures.is_empty() && result.remaining.is_empty() {
+            failures = self.delete_kinds(namespace, &others, &mut result).await;
         }
-        findings.delete_error = (!failures.is_empty()).then(|| {
+        result.delete_error = (!failures.is_empty()).then(|| {
             format!("Failed to delete all resource types, {} remaining: {}", failures.len(), failures.join(", "))
         });
-        findings
+        result
     }
 
     /// Deletes all objects of these kinds, and returns the error messages.
-    async fn empty_kinds(
+    async fn delete_kinds(
         &self,
         namespace: &Namespace,
-        kinds: &[&Served],
-        findings: &mut DeletionResult,
+        kinds: &[&ApiResourceInfo],
+        result: &mut DeletionResult,
     ) -> Vec<String> {
         let mut failures = Vec::new();
         for served in kinds {
-            if let Err(error) = self.empty_kind(namespace, served, findings).await {
+            if let Err(error) = self.delete_kind(namespace, served, result).await {
                 failures.push(request::error_message(&error));
             }
         }
@@ -172,11 +173,11 @@ impl Namespaces {
 
     /// Lists before deleting, because most kinds have no objects in a namespace and an empty list costs less than a
     /// deletion.
-    async fn empty_kind(
+    async fn delete_kind(
         &self,
         namespace: &Namespace,
-        served: &Served,
-        findings: &mut DeletionResult,
+        served: &ApiResourceInfo,
+        result: &mut DeletionResult,
     ) -> Result<(), kube::Error> {
         let collection =
             Target { kind: served.kind.clone(), namespace: Some(namespace.name().to_owned()), name: String::new() };
@@ -187,20 +188,20 @@ impl Namespaces {
         }
         // A pass over all kinds can outlast a restore, or this instance's leadership.
         if self.is_terminating(namespace).await? {
-            delete_found(client, &collection, found, served.can(&["deletecollection"])).await?;
+            delete_found(client, &collection, found, served.supports(&["deletecollection"])).await?;
         }
         let remaining = list(client, &collection).await?;
         if !remaining.is_empty() {
-            findings.remaining.insert(discovery::name(&served.kind), remaining.len());
+            result.remaining.insert(discovery::name(&served.kind), remaining.len());
         }
         for finalizer in remaining.into_iter().flat_map(|item| item.metadata.finalizers) {
-            *findings.finalizers.entry(finalizer).or_default() += 1;
+            *result.finalizers.entry(finalizer).or_default() += 1;
         }
         Ok(())
     }
 }
 
-fn undiscovered(errors: &[String]) -> Option<String> {
+fn discovery_error(errors: &[String]) -> Option<String> {
     let why = format!("unable to retrieve the complete list of server APIs: {}", errors.join(", "));
     (!errors.is_empty()).then(|| format!("Discovery failed for some groups, {} failing: {why}", errors.len()))
 }
@@ -210,9 +211,9 @@ async fn delete_found(
     client: &Client,
     collection: &Target,
     found: Vec<Item>,
-    at_once: bool,
+    use_delete_collection: bool,
 ) -> Result<(), kube::Error> {
-    if at_once {
+    if use_delete_collection {
         match delete(client, collection, None).await {
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => {}
             answer => return answer,
@@ -236,10 +237,10 @@ async fn delete(client: &Client, target: &Target, uid: Option<String>) -> Result
 
 async fn list(client: &Client, collection: &Target) -> Result<Vec<Item>, kube::Error> {
     let request = Request::get(request::path(collection, None))
-        .header(http::header::ACCEPT, PARTIAL)
+        .header(http::header::ACCEPT, ACCEPT_METADATA)
         .body(Vec::new())
         .map_err(kube::Error::HttpError)?;
-    match client.request::<Listed>(request).await {
+    match client.request::<MetadataList>(request).await {
         Ok(listed) => Ok(listed.items.unwrap_or_default()),
         // The resource was removed after discovery.
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => Ok(Vec::new()),
@@ -254,7 +255,7 @@ fn grace_left(namespace: &Namespace, now: Timestamp) -> Option<Duration> {
 }
 
 /// Returns a quarter of the time since the grace period ended.
-fn wait(namespace: &Namespace, now: Timestamp) -> Duration {
+fn resync_delay(namespace: &Namespace, now: Timestamp) -> Duration {
     let since = namespace.meta().deletion_timestamp.as_ref().map_or(now, |time| time.0);
     let age = Duration::try_from(now.duration_since(since)).unwrap_or_default();
     age.saturating_sub(GRACE_PERIOD) / 4
@@ -280,13 +281,13 @@ mod tests {
 
     #[test]
     fn groups_that_do_not_answer_are_named() {
-        assert_eq!(undiscovered(&[]), None);
-        let said = undiscovered(&["a/v1: stale".to_owned()]).expect("a failure");
+        assert_eq!(discovery_error(&[]), None);
+        let said = discovery_error(&["a/v1: stale".to_owned()]).expect("a failure");
         assert!(said.ends_with("1 failing: unable to retrieve the complete list of server APIs: a/v1: stale"));
     }
 
     #[tokio::test]
-    async fn what_cannot_be_deleted_at_once_goes_one_by_one() {
+    async fn a_rejected_deletecollection_falls_back_to_single_deletions() {
         for (of_all, is_done, singly) in [(200_u16, true, 0), (404, true, 1), (405, true, 1), (403, false, 0)] {
             let (sent, paths) = std::sync::mpsc::channel::<String>();
             let service = tower::service_fn(move |request: Request<Body>| {
@@ -313,9 +314,10 @@ mod tests {
         };
         let verbs = vec!["list".to_owned(), "delete".to_owned()];
         let kinds =
-            [("pods.".to_owned(), Served { kind: controllers::Kind::of::<Pod>(), namespaced: true, verbs })].into();
+            [("pods.".to_owned(), ApiResourceInfo { kind: controllers::Kind::of::<Pod>(), namespaced: true, verbs })]
+                .into();
         let cached = serde_json::from_value(json!({"metadata": {"name": "n", "uid": "u"}})).expect("a namespace");
-        namespaces.empty(&cached, &Discovered { kinds, ..Discovered::default() }).await;
+        namespaces.delete_content(&cached, &Discovery { kinds, ..Discovery::default() }).await;
         asked.try_iter().collect()
     }
 

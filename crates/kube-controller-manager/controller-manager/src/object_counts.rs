@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::discovery::Discovered;
+use crate::discovery::Discovery;
 use crate::request;
 
 type Meta = PartialObjectMeta<DynamicObject>;
@@ -36,10 +36,10 @@ pub struct ObjectCounts {
 struct State {
     served: HashMap<String, Kind>,
     /// The watches by resource, or `None` while the resource is not served.
-    requested: HashMap<String, Option<Watched>>,
+    requested: HashMap<String, Option<CountWatch>>,
 }
 
-struct Watched {
+struct CountWatch {
     kind: Kind,
     informer: Informer<Meta>,
     token: CancellationToken,
@@ -51,7 +51,7 @@ impl ObjectCounts {
     }
 
     /// Sets the handler. Call it only once.
-    pub fn on_fewer(&self, handler: impl Fn(&str, &str) + Send + Sync + 'static) {
+    pub fn on_count_drop(&self, handler: impl Fn(&str, &str) + Send + Sync + 'static) {
         if self.handler.set(Box::new(handler)).is_err() {
             tracing::error!("internal error: ResourceQuota object count handler registered twice");
         }
@@ -73,8 +73,9 @@ impl ObjectCounts {
     }
 
     /// Starts and stops watches according to a discovery result.
-    pub fn follow(self: &Arc<Self>, discovered: &Discovered) {
-        let namespaced = discovered.kinds.values().filter(|served| served.namespaced && served.can(&["list", "watch"]));
+    pub fn apply_discovery(self: &Arc<Self>, discovered: &Discovery) {
+        let namespaced =
+            discovered.kinds.values().filter(|served| served.namespaced && served.supports(&["list", "watch"]));
         let mut state = self.state.lock();
         state.served = namespaced.map(|served| (resource_name(&served.kind), served.kind.clone())).collect();
         let State { served, requested } = &mut *state;
@@ -95,7 +96,7 @@ impl ObjectCounts {
         }
     }
 
-    fn watch(self: &Arc<Self>, resource: &str, kind: &Kind) -> Watched {
+    fn watch(self: &Arc<Self>, resource: &str, kind: &Kind) -> CountWatch {
         let token = self.token.child_token();
         let (this, name) = (self.clone(), resource.to_owned());
         let informer = Informer::builder(request::metadata(&self.client, kind), watcher::Config::default())
@@ -114,7 +115,7 @@ impl ObjectCounts {
             listed.synced().await;
             this.notify(&name, "");
         });
-        Watched { kind: kind.clone(), informer, token }
+        CountWatch { kind: kind.clone(), informer, token }
     }
 
     fn notify(&self, resource: &str, namespace: &str) {

@@ -10,16 +10,16 @@ use serde::{Deserialize, Deserializer};
 
 /// An object of any kind, without its annotations, labels and managed fields.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Ownership {
-    #[serde(default, deserialize_with = "reduced")]
+pub struct OwnerMetadata {
+    #[serde(default, deserialize_with = "decode_metadata")]
     pub metadata: ObjectMeta,
 }
 
-fn reduced<'de, D: Deserializer<'de>>(metadata: D) -> Result<ObjectMeta, D::Error> {
+fn decode_metadata<'de, D: Deserializer<'de>>(metadata: D) -> Result<ObjectMeta, D::Error> {
     client::skip_fields::decode(metadata, |_| &["annotations", "labels", "managedFields"])
 }
 
-impl Resource for Ownership {
+impl Resource for OwnerMetadata {
     type DynamicType = ApiResource;
     type Scope = DynamicResourceScope;
 

@@ -31,9 +31,9 @@ impl RepeatedUpdates {
     }
 
     pub fn expect(&self, key: &Key, ops: &[Op], written: &[Written]) {
-        for (op, intent) in ops.iter().filter_map(|op| Some((op, op.intent?))) {
+        for (op, update_hash) in ops.iter().filter_map(|op| Some((op, op.update_hash?))) {
             if let Some(write) = written.iter().find(|write| write.key.name == op.target.name) {
-                self.0.lock().entry(key.clone()).or_default().push(((write.version, intent), Instant::now()));
+                self.0.lock().entry(key.clone()).or_default().push(((write.version, update_hash), Instant::now()));
             }
         }
     }
@@ -41,8 +41,8 @@ impl RepeatedUpdates {
 
 /// Returns the earlier update that `op` would repeat.
 fn repeated(op: &Op) -> Option<SentUpdate> {
-    let (intent, Verb::Update { object, .. }) = (op.intent?, &op.verb) else { return None };
-    Some((api::meta::resource_version(object).parse().ok()?, intent))
+    let (update_hash, Verb::Update { object, .. }) = (op.update_hash?, &op.verb) else { return None };
+    Some((api::meta::resource_version(object).parse().ok()?, update_hash))
 }
 
 #[cfg(test)]

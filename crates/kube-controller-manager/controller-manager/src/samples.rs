@@ -15,10 +15,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
-use crate::informers::{Feed, Object};
+use crate::informers::{Object, Source};
 
-/// Tenants choose the values of at most one label per metric. Values beyond these bounds become [`OVERFLOW`], so that
-/// totals, and sums by the other labels, stay right.
+/// Limits on label values. In each metric, at most one label has values that users control. Values beyond these limits
+/// become [`OVERFLOW`], so that totals, and sums by the other labels, stay correct.
 const MAX_LABEL_VALUES: usize = 1000;
 const MAX_LABEL_BYTES: usize = 256;
 const OVERFLOW: &str = "_overflow";
@@ -28,9 +28,9 @@ type Labels = Vec<(&'static str, String)>;
 type LabelValues = Mutex<HashMap<&'static str, HashSet<String>>>;
 
 #[derive(Clone)]
-struct Bounds(Buckets);
+struct HistogramBuckets(Buckets);
 
-impl MetricConstructor<Histogram> for Bounds {
+impl MetricConstructor<Histogram> for HistogramBuckets {
     fn new_metric(&self) -> Histogram {
         match self.0 {
             Buckets::Exponential(first, factor, count) => Histogram::new(exponential_buckets(first, factor, count)),
@@ -39,7 +39,7 @@ impl MetricConstructor<Histogram> for Bounds {
     }
 }
 
-/// A counter that upstream names without `_total`. A gauge's sample gets no suffix.
+/// A counter whose upstream name lacks `_total`. It wraps a gauge, because the encoder adds that suffix to counters.
 #[derive(Debug, Default)]
 struct BareCounter(Gauge<f64, AtomicU64>);
 
@@ -61,7 +61,7 @@ impl EncodeMetric for BareCounter {
 enum MetricFamily {
     Counter(Family<Labels, Counter<f64, AtomicU64>>),
     Sum(Family<Labels, BareCounter>),
-    Histogram(Family<Labels, Histogram, Bounds>),
+    Histogram(Family<Labels, Histogram, HistogramBuckets>),
 }
 
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl Samples {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
         let all = ALL.iter().map(|metric| {
             let kept = match metric.buckets {
-                Some(buckets) => MetricFamily::Histogram(Family::new_with_constructor(Bounds(buckets))),
+                Some(buckets) => MetricFamily::Histogram(Family::new_with_constructor(HistogramBuckets(buckets))),
                 None if metric.name.ends_with("_total") => MetricFamily::Counter(Family::default()),
                 None => MetricFamily::Sum(Family::default()),
             };
@@ -103,43 +103,43 @@ impl Samples {
     }
 
     /// On each change of an object, records the samples that `count` returns for its old and new state.
-    pub fn follow<K: Object>(
+    pub fn record_on_change<K: Object>(
         &self,
-        feed: &mut Feed<K>,
+        source: &mut Source<K>,
         count: impl Fn(Option<&K>, Option<&K>) -> Vec<Sample> + Send + Sync + 'static,
     ) {
         let this = self.clone();
-        feed.on_change(move |change| {
+        source.on_change(move |change| {
             let (old, new) = match change {
                 Change::Added(new) => (None, Some(&**new)),
                 Change::Updated { old, new } => (Some(&**old), Some(&**new)),
                 Change::Deleted(old) => (Some(&**old), None),
             };
-            count(old, new).iter().for_each(|sample| this.take(sample));
+            count(old, new).iter().for_each(|sample| this.record(sample));
         });
     }
 
     /// Measures an operation of another component, which lasts while `pending` returns a sample for the object. The
     /// sample is recorded if the object then `is_done`.
-    pub fn time<K: Object>(
+    pub fn time_operation<K: Object>(
         &self,
-        feed: &mut Feed<K>,
+        source: &mut Source<K>,
         pending: fn(&K) -> Option<Sample>,
         is_done: fn(Option<&K>) -> bool,
     ) {
-        let begun = Mutex::new(HashMap::new());
-        self.follow(feed, move |old, new| {
+        let started = Mutex::new(HashMap::new());
+        self.record_on_change(source, move |old, new| {
             let Some(key) = new.or(old).map(Key::of) else { return Vec::new() };
             if let Some(sample) = new.and_then(pending) {
-                begun.lock().entry(key).or_insert((Instant::now(), sample));
+                started.lock().entry(key).or_insert((Instant::now(), sample));
                 return Vec::new();
             }
-            let ended = begun.lock().remove(&key).filter(|_| is_done(new));
+            let ended = started.lock().remove(&key).filter(|_| is_done(new));
             Vec::from_iter(ended.map(|(since, sample)| Sample { value: since.elapsed().as_secs_f64(), ..sample }))
         });
     }
 
-    pub fn take(&self, sample: &Sample) {
+    pub fn record(&self, sample: &Sample) {
         if self.is_muted.load(Ordering::Relaxed) {
             return;
         }
@@ -171,7 +171,7 @@ mod tests {
         let samples = Samples::register(&registry);
         assert!(registry.encode().contains("cronjob_controller_job_creation_skew_duration_seconds_count"));
         let change = SLICE_CHANGES.of(1).with("operation", "create");
-        [change.clone(), change, CRON_SKEW.of(3)].iter().for_each(|sample| samples.take(sample));
+        [change.clone(), change, CRON_SKEW.of(3)].iter().for_each(|sample| samples.record(sample));
         let shown = registry.encode();
         assert!(shown.contains("endpoint_slice_controller_changes{operation=\"create\"} 2"), "{shown}");
         assert!(
@@ -194,7 +194,7 @@ mod tests {
         let registry = daemon::metrics::Metrics::default();
         let samples = Samples::register(&registry);
         for name in ["long".repeat(100)].into_iter().chain((0..2 * MAX_LABEL_VALUES).map(|n| n.to_string())) {
-            samples.take(&SLICE_CHANGES.of(1).with("chosen", &name).with("operation", "create"));
+            samples.record(&SLICE_CHANGES.of(1).with("chosen", &name).with("operation", "create"));
         }
         let text = registry.encode();
         assert!(text.matches("chosen=").count() == MAX_LABEL_VALUES + 1 && !text.contains("longlong"));

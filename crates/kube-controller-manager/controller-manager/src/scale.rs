@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::request::{self, error_message};
 
 /// Built-in scalable kinds, which need no discovery.
-const KNOWN: [(&str, &str, &str); 4] = [
+const BUILT_IN_KINDS: [(&str, &str, &str); 4] = [
     ("apps/v1", "Deployment", "deployments"),
     ("apps/v1", "ReplicaSet", "replicasets"),
     ("apps/v1", "StatefulSet", "statefulsets"),
@@ -26,14 +26,14 @@ pub async fn read(client: &Client, namespace: &str, kind: Kind, name: &str) -> R
 
 /// Returns the scale of an owner, or `None` if it does not exist.
 pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) -> Result<Option<Value>, String> {
-    let kind = exact(client, &owner.api_version, &owner.kind).await?;
+    let kind = resolve_in_version(client, &owner.api_version, &owner.kind).await?;
     let target = Target { kind, namespace: Some(namespace.to_owned()), name: owner.name.clone() };
     let error = match request::read(client, &request::path(&target, Some("scale"))).await {
         Ok(scale) => return Ok(Some(scale)),
         Err(error) => error,
     };
     let Kind { group, plural, .. } = &target.kind;
-    let listed = resources(client, &owner.api_version).await.map_err(|_| error_message(&error))?;
+    let listed = list_resources(client, &owner.api_version).await.map_err(|_| error_message(&error))?;
     let Some(all) = listed["resources"].as_array() else { return Ok(None) };
     if !all.iter().any(|one| one["name"] == format!("{plural}/scale")) {
         let dot = if group.is_empty() { "" } else { "." };
@@ -50,13 +50,14 @@ pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) 
 /// be served.
 pub async fn find(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
     let Some((group, _)) = version.split_once('/').filter(|(group, _)| !group.is_empty()) else {
-        return exact(client, "v1", kind).await;
+        return resolve_in_version(client, "v1", kind).await;
     };
-    let named = exact(client, version, kind).await;
+    let named = resolve_in_version(client, version, kind).await;
     if named.is_err() {
         let listed = request::read(client, &format!("/apis/{group}")).await.unwrap_or_default();
         for other in listed["versions"].as_array().cloned().unwrap_or_default() {
-            if let Ok(found) = exact(client, other["groupVersion"].as_str().unwrap_or(version), kind).await {
+            if let Ok(found) = resolve_in_version(client, other["groupVersion"].as_str().unwrap_or(version), kind).await
+            {
                 return Ok(found);
             }
         }
@@ -64,23 +65,23 @@ pub async fn find(client: &Client, version: &str, kind: &str) -> Result<Kind, St
     named
 }
 
-async fn exact(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
+async fn resolve_in_version(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
     let (group, number) = version.split_once('/').unwrap_or(("", version));
     Ok(Kind {
         group: group.to_owned().into(),
         version: number.to_owned().into(),
         kind: kind.to_owned().into(),
-        plural: plural(client, version, kind).await?.into(),
+        plural: find_plural(client, version, kind).await?.into(),
     })
 }
 
-async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
+async fn find_plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
     // Upstream also accepts kinds in lower case.
     let is_meant = |named: &str| named == kind || named.to_lowercase() == kind;
-    if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && is_meant(named)) {
+    if let Some((.., plural)) = BUILT_IN_KINDS.iter().find(|(known, named, _)| *known == version && is_meant(named)) {
         return Ok((*plural).to_owned());
     }
-    let listed = resources(client, version).await?;
+    let listed = list_resources(client, version).await?;
     let mut all = listed["resources"].as_array().into_iter().flatten();
     let found = all.find(|one| {
         one["kind"].as_str().is_some_and(is_meant) && one["name"].as_str().is_some_and(|name| !name.contains('/'))
@@ -90,7 +91,7 @@ async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, St
     found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
 }
 
-async fn resources(client: &Client, version: &str) -> Result<Value, String> {
+async fn list_resources(client: &Client, version: &str) -> Result<Value, String> {
     let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
     match request::read(client, &path).await {
         Err(client::kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),

@@ -26,7 +26,7 @@ use crate::discovery::discover;
 use crate::executor::Executor;
 use crate::informers::Informers;
 use crate::request::{self, error_message};
-use crate::work::{Clock, Work};
+use crate::work::{Clock, WorkQueue};
 
 /// The name of the controller, its ServiceAccount and its field manager.
 pub const NAME: &str = "storage-version-migrator-controller";
@@ -34,7 +34,7 @@ pub const NAME: &str = "storage-version-migrator-controller";
 pub const WORKERS: usize = 5;
 const PAGE_SIZE: u32 = 500;
 /// Concurrent patches of one migration.
-const PARALLEL: usize = 8;
+const MAX_CONCURRENT_PATCHES: usize = 8;
 /// Longer than the API server's default `--request-timeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ enum Error {
 }
 
 /// The controller's own status writes do not queue a resource, so that they do not cut a backoff short.
-pub fn watch(informers: &mut Informers, work: &Work) {
+pub fn watch(informers: &mut Informers, work: &WorkQueue) {
     let work = work.clone();
     informers.migrations.on_change(move |change| {
         let key = |migration: &Migration| Key::new("", &logic::resource(migration));
@@ -95,7 +95,7 @@ impl Migrator {
         };
         let known = self.positions.lock().remove(&key).filter(|position| position.uid == migration.uid());
         let mut position = known.unwrap_or_else(|| Position { uid: migration.uid().to_owned(), ..Position::default() });
-        let outcome = match self.advance(migration, crd.as_ref(), &mut position).await {
+        let outcome = match self.migrate_page(migration, crd.as_ref(), &mut position).await {
             Ok(plan) => self.execute(&key, &plan).await,
             Err(Error::Permanent(error)) => {
                 tracing::warn!(migration = migration.name(), error, "storage version migration failed");
@@ -113,11 +113,13 @@ impl Migrator {
     /// Reads the migrations and the CRD of a resource.
     async fn observe(&self, resource: &str) -> Result<(Vec<Migration>, Option<Value>), kube::Error> {
         let client = self.executor.client();
-        let mut migrations = timed(Api::<Migration>::all(client.clone()).list(&ListParams::default())).await?.items;
+        let mut migrations =
+            with_timeout(Api::<Migration>::all(client.clone()).list(&ListParams::default())).await?.items;
         migrations.retain(|migration| logic::resource(migration) == resource);
         // A CRD's group has a dot.
         let may_be_custom = resource.matches('.').count() > 1;
-        let crd = if may_be_custom { timed(request::get(client, &logic::crd_target(resource))).await? } else { None };
+        let crd =
+            if may_be_custom { with_timeout(request::get(client, &logic::crd_target(resource))).await? } else { None };
         Ok((migrations, crd))
     }
 
@@ -129,13 +131,13 @@ impl Migrator {
     }
 
     /// Rewrites one page, and returns the status to write.
-    async fn advance(&self, migration: &Migration, crd: Option<&Value>, at: &mut Position) -> Result<Plan, Error> {
+    async fn migrate_page(&self, migration: &Migration, crd: Option<&Value>, at: &mut Position) -> Result<Plan, Error> {
         let Some(kind) = self.find(migration, crd).await? else {
             return Ok(logic::not_served(migration, crd, (self.clock)()));
         };
         let params = ListParams { continue_token: at.continue_token.clone(), ..ListParams::default() }.limit(PAGE_SIZE);
         let objects = request::metadata::<DynamicObject>(self.executor.client(), &kind);
-        let page = match timed(objects.list_metadata(&params)).await {
+        let page = match with_timeout(objects.list_metadata(&params)).await {
             Ok(page) => page,
             // The token in the error continues at the current revision. Without one, the list starts again.
             Err(kube::Error::Api(status)) if status.code == 410 && at.continue_token.is_some() => {
@@ -155,7 +157,7 @@ impl Migrator {
         let is_old = |object: &&ObjectMeta| revision(object.resource_version.as_deref()) <= Some(checkpoint);
         let old = page.items.iter().map(|object| &object.metadata).filter(is_old);
         let patches = Vec::from_iter(old.map(|object| self.rewrite(&kind, object)));
-        stream::iter(patches).buffer_unordered(PARALLEL).try_collect::<()>().await?;
+        stream::iter(patches).buffer_unordered(MAX_CONCURRENT_PATCHES).try_collect::<()>().await?;
         let processed = at.processed + page.items.len();
         // After the last page the position stays, so that only that page is repeated if the status is not written.
         let Some(token) = page.metadata.continue_.filter(|token| !token.is_empty()) else {
@@ -168,13 +170,15 @@ impl Migrator {
     /// Returns the version in which to list and patch, or `None` if the resource is not served.
     async fn find(&self, migration: &Migration, crd: Option<&Value>) -> Result<Option<Kind>, Error> {
         let failed = |why: String| Error::Transient(format!("API discovery failed: {why}"));
-        let mut found = timed(discover(self.executor.client())).await.map_err(|error| failed(error_message(&error)))?;
+        let mut found =
+            with_timeout(discover(self.executor.client())).await.map_err(|error| failed(error_message(&error)))?;
         let resource = logic::resource(migration);
         let Some(served) = found.kinds.remove(&resource) else {
-            let is_unknown = migration.spec.as_ref().is_some_and(|spec| found.unknown.contains(&spec.resource.group));
+            let is_unknown =
+                migration.spec.as_ref().is_some_and(|spec| found.failed_groups.contains(&spec.resource.group));
             return if is_unknown { Err(failed(found.errors.join(", "))) } else { Ok(None) };
         };
-        if !served.can(&["list", "patch", "update"]) {
+        if !served.supports(&["list", "patch", "update"]) {
             return Err(Error::Permanent(format!("resource {resource:?} does not support list, patch and update")));
         }
         let version = crd.and_then(logic::served_storage_version).map(|version| version.to_owned().into());
@@ -195,7 +199,7 @@ impl Migrator {
             *patch.uri_mut() = uri.map_err(|error| kube::Error::HttpError(error.into()))?;
             self.executor.client().request::<IgnoredAny>(patch).await
         };
-        timed(patch).await.map(drop).or_else(|error| classify_error(&target, &error))
+        with_timeout(patch).await.map(drop).or_else(|error| classify_error(&target, &error))
     }
 }
 
@@ -221,7 +225,7 @@ fn revision(version: Option<&str>) -> Option<u64> {
     version?.parse().ok().filter(|revision| *revision > 0)
 }
 
-async fn timed<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, kube::Error> {
+async fn with_timeout<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, kube::Error> {
     tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(|elapsed| kube::Error::Service(elapsed.into()))?
 }
 

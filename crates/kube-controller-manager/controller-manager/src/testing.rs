@@ -9,7 +9,7 @@ use daemon::health::Health;
 use serde_json::Value;
 
 use crate::executor::Executor;
-use crate::work::{Metrics, Work};
+use crate::work::{Metrics, WorkQueue};
 
 /// Returns an executor whose API server gives one response to everything, and the methods and paths of its requests.
 pub fn executor(code: u16, answer: Value) -> (Executor, Receiver<String>) {
@@ -22,6 +22,6 @@ pub fn executor(code: u16, answer: Value) -> (Executor, Receiver<String>) {
     (Executor::new(client.clone(), client.clone(), Recorder::new(client, "test", None)), asked)
 }
 
-pub fn work() -> Work {
-    Work::new("test", &Metrics::register(Health::new().metrics()))
+pub fn work() -> WorkQueue {
+    WorkQueue::new("test", &Metrics::register(Health::new().metrics()))
 }

@@ -27,13 +27,13 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::executor::{Error, Executor};
 use crate::expectations::Expectations;
-use crate::informers::{Cache, Caches, Feed, Object};
+use crate::informers::{Cache, Caches, Object, Source};
 use crate::repeated_updates::RepeatedUpdates;
 use crate::samples::Samples;
 
 /// When to retry a key whose writes are not in the caches yet. Their watch events usually queue it sooner.
-const CATCH_UP: Duration = Duration::from_secs(1);
-const LONGEST_LIST: Duration = Duration::from_secs(60);
+const CACHE_WAIT_DELAY: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Extra workers for namespaces that have none while all regular workers are busy.
 const SPARE_WORKERS: usize = 16;
 /// Replacements for blocked workers. Writes can hang in this many namespaces without stalling the others.
@@ -47,7 +47,7 @@ pub trait Controller: Send + Sync + 'static {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan;
 
     /// Fetches the uncached data that the next plan for a key needs.
-    fn look_up<'a>(&'a self, _key: &'a Key, _client: &'a Client) -> Option<BoxFuture<'a, ()>> {
+    fn prefetch<'a>(&'a self, _key: &'a Key, _client: &'a Client) -> Option<BoxFuture<'a, ()>> {
         None
     }
 
@@ -63,7 +63,7 @@ pub trait Controller: Send + Sync + 'static {
     }
 
     /// Called after a plan was executed, with whether all its writes succeeded.
-    fn executed(&self, _key: &Key, _is_done: bool) {}
+    fn after_execute(&self, _key: &Key, _is_done: bool) {}
 
     /// Returns the metric samples for an executed plan. `code` is 200, or the HTTP status of its failure.
     fn samples(&self, _key: &Key, _plan: &Plan, _code: u16, _took: Duration) -> Vec<Sample> {
@@ -72,17 +72,17 @@ pub trait Controller: Send + Sync + 'static {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Name {
+struct QueueLabel {
     name: &'static str,
 }
 
-/// Upstream's `workqueue_*`.
+/// The `workqueue_*` metrics of all queues, under upstream's names.
 #[derive(Clone)]
 pub struct Metrics {
-    adds: Family<Name, Counter>,
-    retries: Family<Name, Counter>,
-    duration: Family<Name, Histogram, fn() -> Histogram>,
-    waited: Family<Name, Histogram, fn() -> Histogram>,
+    adds: Family<QueueLabel, Counter>,
+    retries: Family<QueueLabel, Counter>,
+    duration: Family<QueueLabel, Histogram, fn() -> Histogram>,
+    waited: Family<QueueLabel, Histogram, fn() -> Histogram>,
     queues: Queues,
 }
 
@@ -124,9 +124,9 @@ impl Metrics {
 #[derive(Clone, Debug, Default)]
 struct Queues(Arc<Mutex<BTreeMap<&'static str, Queue<Key>>>>);
 
-type Reading = (&'static str, &'static str, fn(&Queue<Key>) -> f64);
+type QueueGauge = (&'static str, &'static str, fn(&Queue<Key>) -> f64);
 
-const READINGS: [Reading; 3] = [
+const QUEUE_GAUGES: [QueueGauge; 3] = [
     ("workqueue_depth", "Current depth of the workqueue", |queue| queue.depth() as f64),
     ("workqueue_unfinished_work_seconds", "Total seconds spent on items still in progress", |queue| {
         queue.under_way().iter().sum::<Duration>().as_secs_f64()
@@ -138,10 +138,10 @@ const READINGS: [Reading; 3] = [
 
 impl Collector for Queues {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        for (metric, help, read) in READINGS {
+        for (metric, help, read) in QUEUE_GAUGES {
             let mut family = encoder.encode_descriptor(metric, help, None, MetricType::Gauge)?;
             for (name, queue) in self.0.lock().iter() {
-                ConstGauge::new(read(queue)).encode(family.encode_family(&Name { name })?)?;
+                ConstGauge::new(read(queue)).encode(family.encode_family(&QueueLabel { name })?)?;
             }
         }
         Ok(())
@@ -150,7 +150,7 @@ impl Collector for Queues {
 
 /// A work queue that is fair between namespaces, with its metrics. Cheap to clone.
 #[derive(Clone)]
-pub struct Work {
+pub struct WorkQueue {
     pub queue: Queue<Key>,
     adds: Counter,
     retries: Counter,
@@ -158,11 +158,11 @@ pub struct Work {
     waited: Histogram,
 }
 
-impl Work {
+impl WorkQueue {
     pub fn new(name: &'static str, metrics: &Metrics) -> Self {
         let queue = Queue::in_lanes(|key: &Key| &key.namespace).held();
         metrics.queues.0.lock().insert(name, queue.clone());
-        let name = Name { name };
+        let name = QueueLabel { name };
         Self {
             queue,
             adds: metrics.adds.get_or_create_owned(&name),
@@ -213,15 +213,15 @@ impl Work {
     }
 
     /// Queues an object whenever it changes.
-    pub fn on_self<K: Object>(&self, feed: &mut Feed<K>) {
+    pub fn enqueue_on_change<K: Object>(&self, source: &mut Source<K>) {
         let work = self.clone();
-        feed.on_change(move |change| work.add(Key::of(change.object().as_ref())));
+        source.on_change(move |change| work.add(Key::of(change.object().as_ref())));
     }
 
     /// Queues a changed object if `is_relevant` is true for it.
-    pub fn on_self_if<K: Object>(&self, feed: &mut Feed<K>, is_relevant: fn(&K) -> bool) {
+    pub fn enqueue_if<K: Object>(&self, source: &mut Source<K>, is_relevant: fn(&K) -> bool) {
         let work = self.clone();
-        feed.on_change(move |change| {
+        source.on_change(move |change| {
             if is_relevant(change.object()) {
                 work.add(Key::of(change.object().as_ref()));
             }
@@ -229,9 +229,9 @@ impl Work {
     }
 
     /// Queues the controller, of kind `O`, of a changed object. If the controller changed, queues the old one too.
-    pub fn on_owned<O: Object, K: Object>(&self, feed: &mut Feed<K>) {
+    pub fn enqueue_owner<O: Object, K: Object>(&self, source: &mut Source<K>) {
         let work = self.clone();
-        feed.on_change(move |change| {
+        source.on_change(move |change| {
             let new = owner_key::<O, K>(change.object());
             if let Change::Updated { old, .. } = change
                 && let Some(old) = owner_key::<O, K>(old)
@@ -244,9 +244,13 @@ impl Work {
     }
 
     /// Queues the possible adopters of an orphan that is new, or whose labels or owners changed.
-    pub fn on_orphan<K: Object>(&self, feed: &mut Feed<K>, adopters: impl Fn(&K) -> Vec<Key> + Send + Sync + 'static) {
+    pub fn enqueue_adopters<K: Object>(
+        &self,
+        source: &mut Source<K>,
+        adopters: impl Fn(&K) -> Vec<Key> + Send + Sync + 'static,
+    ) {
         let work = self.clone();
-        feed.on_change(move |change| {
+        source.on_change(move |change| {
             let object = change.object();
             let changed = match change {
                 Change::Added(_) => true,
@@ -262,7 +266,7 @@ impl Work {
     }
 }
 
-/// Returns the function for [`Work::on_orphan`] that finds the `owners` whose selector matches an orphan's labels.
+/// Returns the function for [`WorkQueue::enqueue_adopters`] that finds the `owners` that select an orphan.
 pub fn adopters<O: Object, K: Object>(
     owners: &Cache<O>,
     selects: fn(&O, Option<&Labels>) -> bool,
@@ -280,16 +284,16 @@ pub async fn is_unused<K: Object>(all: Api<K>, mut uses: impl FnMut(&K) -> bool)
     while let Ok(list) = all.list(&page).await.inspect_err(
         |error| tracing::warn!(%error, "failed to list {}s to check whether an object is still in use", K::KIND),
     ) {
-        let holds = !list.items.iter().any(&mut uses);
-        page.continue_token = list.metadata.continue_.filter(|token| holds && !token.is_empty());
+        let is_confirmed = !list.items.iter().any(&mut uses);
+        page.continue_token = list.metadata.continue_.filter(|token| is_confirmed && !token.is_empty());
         if page.continue_token.is_none() {
-            return holds;
+            return is_confirmed;
         }
     }
     false
 }
 
-/// The key of the `O` that controls `object`.
+/// Returns the key of the object's controller, if that has the kind `O`.
 pub fn owner_key<O: Object, K: Object>(object: &K) -> Option<Key> {
     let owner = object.controller()?;
     let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
@@ -312,11 +316,11 @@ pub struct Runner {
 
 impl Runner {
     pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
-        if !self.expectations.satisfied(&key, |write| self.caches.show(write)) {
+        if !self.expectations.satisfied(&key, |write| self.caches.has_observed(write)) {
             self.count_skip(&key);
-            return Outcome::After(CATCH_UP);
+            return Outcome::After(CACHE_WAIT_DELAY);
         }
-        if let Some(reads) = self.controller.look_up(&key, self.executor.client()) {
+        if let Some(reads) = self.controller.prefetch(&key, self.executor.client()) {
             reads.await;
         }
         let failure = self.failures.lock().get(&key).cloned();
@@ -325,21 +329,21 @@ impl Runner {
         self.repeated_updates.suppress(&key, &mut plan.ops);
         let reader =
             if self.controller.confirms_as_manager() { self.executor.lister() } else { self.executor.client() };
-        if let Some(holds) = self.controller.confirm(&key, &plan, reader)
-            && tokio::time::timeout(LONGEST_LIST, holds).await != Ok(true)
+        if let Some(is_confirmed) = self.controller.confirm(&key, &plan, reader)
+            && tokio::time::timeout(CONFIRM_TIMEOUT, is_confirmed).await != Ok(true)
         {
             return Outcome::Retry;
         }
         let done = self.executor.execute(&plan).await;
-        self.controller.executed(&key, done.error.is_none());
+        self.controller.after_execute(&key, done.error.is_none());
         let samples =
             self.controller.samples(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
-        done.samples.iter().chain(&samples).for_each(|sample| self.samples.take(sample));
+        done.samples.iter().chain(&samples).for_each(|sample| self.samples.record(sample));
         let creates = plan.ops.iter().any(Op::is_create);
         // An object that is created and deleted between two lists causes no event, so sync again. A write that a
         // webhook has undone is visible at once, and causes no requeue.
-        if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.show(write)) {
-            plan.requeue(CATCH_UP);
+        if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.has_observed(write)) {
+            plan.requeue(CACHE_WAIT_DELAY);
         }
         self.repeated_updates.expect(&key, &plan.ops, &done.written);
         self.expectations.expect(&key, done.written);
@@ -348,8 +352,8 @@ impl Runner {
                 self.failures.lock().remove(&key);
                 plan.requeue_after.map_or(Outcome::Done, Outcome::After)
             }
-            Some(error) => match (self.failed(key, &error), plan.requeue_after) {
-                (Outcome::Retry, Some(due)) => Outcome::RetryWithin(due.max(CATCH_UP)),
+            Some(error) => match (self.handle_error(key, &error), plan.requeue_after) {
+                (Outcome::Retry, Some(due)) => Outcome::RetryWithin(due.max(CACHE_WAIT_DELAY)),
                 (outcome, due) => due.map_or(outcome, Outcome::After),
             },
         }
@@ -359,11 +363,11 @@ impl Runner {
         if let Some(skips) = self.skips
             && let Some(kind) = self.expectations.awaited(key)
         {
-            self.samples.take(&skips.of(1).with("group", &kind.group).with("resource", &kind.plural));
+            self.samples.record(&skips.of(1).with("group", &kind.group).with("resource", &kind.plural));
         }
     }
 
-    fn failed(&self, key: Key, error: &Error) -> Outcome {
+    fn handle_error(&self, key: Key, error: &Error) -> Outcome {
         if error.is_permanent() {
             return Outcome::Done;
         }

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubles_up_to_the_maximum_and_forgets() {
+    fn the_delay_doubles_up_to_the_maximum_and_resets() {
         let second = |n| jiff::Timestamp::from_second(n).expect("in range");
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
         assert_eq!(backoff.remaining("a", second(0)), None);

@@ -18,9 +18,9 @@ use crate::endpoint_slice::SERVICE_NAME;
 use crate::meta::Meta;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// Addresses as in MetalLB's pools: `192.168.9.0/28`, `192.168.9.1-192.168.9.5` or a single one.
+/// A range of pool addresses, written as in MetalLB: `192.168.9.0/28`, `192.168.9.1-192.168.9.5` or one IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     first: IpAddr,
@@ -85,11 +85,11 @@ pub fn is_managed(service: &Service) -> bool {
 
 /// Whether the Service lacks its requested IP or an IP of one family, so that a freed IP could help it.
 pub fn is_waiting(service: &Service) -> bool {
-    let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_managed(service)), ingress(service)) else {
+    let (Some(spec), current) = (service.spec.as_ref().filter(|_| is_managed(service)), ingress(service)) else {
         return false;
     };
-    requested_ip(service).is_some_and(|asked| !shown.contains(&asked))
-        || shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
+    requested_ip(service).is_some_and(|requested| !current.contains(&requested))
+        || current.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
 }
 
 fn has_ingress(service: &Service) -> bool {
@@ -103,7 +103,7 @@ fn has_class(service: &Service) -> bool {
 
 pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     let (mut plan, service) = (Plan::default(), observed.service);
-    let shown = ingress(service);
+    let current = ingress(service);
     let is_pending = |uid: &String, addresses: &mut Vec<IpAddr>| {
         observed
             .services
@@ -112,7 +112,7 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     };
     reserved.retain(is_pending);
     if !is_managed(service) {
-        let ours = shown.iter().any(|address| observed.pool.iter().any(|range| range.contains(address)));
+        let ours = current.iter().any(|address| observed.pool.iter().any(|range| range.contains(address)));
         if ours && !has_class(service) && !service.deleting() {
             plan.events.push(normal(&reference(service), "DeletingLoadBalancer", "Deleting load balancer"));
             let gone = normal(&reference(service), "DeletedLoadBalancer", "Deleted load balancer");
@@ -129,8 +129,8 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         plan.events.push(normal(&reference(service), "LoadBalancerYielded", message));
         return plan;
     }
-    match addresses(observed, reserved) {
-        Ok(addresses) if addresses == shown => {}
+    match choose_addresses(observed, reserved) {
+        Ok(addresses) if addresses == current => {}
         Ok(addresses) => {
             plan.events.push(normal(&reference(service), "EnsuringLoadBalancer", "Ensuring load balancer"));
             let ensured = normal(&reference(service), "EnsuredLoadBalancer", "Ensured load balancer");
@@ -153,61 +153,66 @@ fn requested_ip(service: &Service) -> Option<IpAddr> {
 /// A Service that waits for its requested IP keeps its old one, unless another Service requests that. Otherwise two
 /// Services that swap IPs would deadlock.
 fn release_requested_ip(Observed { service, services, .. }: &Observed) -> Option<Op> {
-    let asked = requested_ip(service)?;
+    let requested = requested_ip(service)?;
     let is_awaited = |own: &IpAddr| services.iter().any(|other| is_managed(other) && requested_ip(other) == Some(*own));
-    let goes = |own: &IpAddr| *own != asked && own.is_ipv4() == asked.is_ipv4() && is_awaited(own);
-    let (gone, kept): (Vec<_>, Vec<_>) = ingress(service).into_iter().partition(goes);
+    let is_released = |own: &IpAddr| *own != requested && own.is_ipv4() == requested.is_ipv4() && is_awaited(own);
+    let (gone, kept): (Vec<_>, Vec<_>) = ingress(service).into_iter().partition(is_released);
     (!gone.is_empty()).then(|| set_ingress(service, &kept))
 }
 
 fn set_ingress(service: &Service, addresses: &[IpAddr]) -> Op {
-    let mut shown = service.clone();
-    external::count_assignment(&mut shown, addresses.is_empty());
+    let mut current = service.clone();
+    external::count_assignment(&mut current, addresses.is_empty());
     let ingress = |address: &IpAddr| LoadBalancerIngress {
         ip: Some(address.to_string()),
         ip_mode: Some("VIP".to_owned()),
         ..Default::default()
     };
-    let balancer = shown.status.get_or_insert_default().load_balancer.get_or_insert_default();
+    let balancer = current.status.get_or_insert_default().load_balancer.get_or_insert_default();
     balancer.ingress = (!addresses.is_empty()).then(|| addresses.iter().map(ingress).collect());
     // The cache holds only part of `managedFields`. If the field is omitted, the API server keeps all of it.
-    shown.metadata.managed_fields = None;
-    Op::update_status(&shown)
+    current.metadata.managed_fields = None;
+    Op::update_status(&current)
 }
 
 /// Chooses one IP for each of the Service's IP families that the pool can serve.
-fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, String> {
+fn choose_addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, String> {
     let Observed { service, services, pool } = observed;
     let spec = service.spec.as_ref();
     let others = services.iter().filter(|other| other.uid() != service.uid());
     let pending = reserved.iter().filter(|(uid, _)| *uid != service.uid()).flat_map(|(_, addresses)| addresses);
     // A Service keeps its IP even if a Service of another load balancer class has the same one.
-    let shown = &ingress(service);
-    let theirs =
-        others.flat_map(|other| ingress(other).into_iter().filter(|it| !(has_class(other) && shown.contains(it))));
-    let taken: Vec<IpAddr> = theirs.chain(pending.copied()).collect();
-    let asked = spec.and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|asked| !asked.is_empty());
+    let current = &ingress(service);
+    let of_others =
+        others.flat_map(|other| ingress(other).into_iter().filter(|it| !(has_class(other) && current.contains(it))));
+    let taken: Vec<IpAddr> = of_others.chain(pending.copied()).collect();
+    let requested = spec.and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|requested| !requested.is_empty());
     let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);
-    let asked = asked.map(|asked| validate_requested_ip(asked, &families, pool, &taken)).transpose()?;
-    let held = reserved.get(service.uid()).unwrap_or(shown);
+    let requested = requested.map(|requested| validate_requested_ip(requested, &families, pool, &taken)).transpose()?;
+    let held = reserved.get(service.uid()).unwrap_or(current);
     let of_family = |family: &String| {
         let fits = |address: &IpAddr| address.is_ipv4() == (family == "IPv4") && !taken.contains(address);
         let known = held.iter().copied().find(|held| fits(held) && pool.iter().any(|range| range.contains(held)));
         let ranges = pool.iter().filter(|range| range.first.is_ipv4() == (family == "IPv4"));
-        asked.filter(fits).or(known).or_else(|| ranges.flat_map(Range::addresses).find(fits))
+        requested.filter(fits).or(known).or_else(|| ranges.flat_map(Range::addresses).find(fits))
     };
     let found: Vec<IpAddr> = families.iter().filter_map(of_family).collect();
     if found.is_empty() { Err("no free IP in --load-balancer-addresses".to_owned()) } else { Ok(found) }
 }
 
-fn validate_requested_ip(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -> Result<IpAddr, String> {
-    let address = asked.parse::<IpAddr>().map_err(|_| format!("{asked:?} is not a valid IP address"))?;
+fn validate_requested_ip(
+    requested: &str,
+    families: &[String],
+    pool: &[Range],
+    taken: &[IpAddr],
+) -> Result<IpAddr, String> {
+    let address = requested.parse::<IpAddr>().map_err(|_| format!("{requested:?} is not a valid IP address"))?;
     if !pool.iter().any(|range| range.contains(&address)) {
-        Err(format!("{asked} is not in --load-balancer-addresses"))
+        Err(format!("{requested} is not in --load-balancer-addresses"))
     } else if !families.iter().any(|family| address.is_ipv4() == (family == "IPv4")) {
-        Err(format!("{asked} does not match the Service's ipFamilies"))
+        Err(format!("{requested} does not match the Service's ipFamilies"))
     } else if taken.contains(&address) {
-        Err(format!("{asked} is already allocated to another Service"))
+        Err(format!("{requested} is already allocated to another Service"))
     } else {
         Ok(address)
     }
@@ -222,18 +227,19 @@ pub fn announcing_node<'a>(
     slices: &[Arc<EndpointSlice>],
 ) -> Option<&'a str> {
     let local = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local");
-    let own = Vec::from_iter(slices.iter().filter(|slice| local && of_service(slice, service)));
+    let own = Vec::from_iter(slices.iter().filter(|slice| local && belongs_to(slice, service)));
     let serves = |node: &str| own.iter().any(|slice| has_serving_endpoint(slice, node));
-    let able = nodes.iter().filter(|node| can_announce(node) && has_family(node, address));
-    let able = able.map(|node| node.name()).filter(|node| !local || serves(node));
-    able.max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
+    let eligible = nodes.iter().filter(|node| can_announce(node) && has_family(node, address));
+    let eligible = eligible.map(|node| node.name()).filter(|node| !local || serves(node));
+    eligible
+        .max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
 }
 
 /// Whether a node may announce load balancer IPs.
 pub fn can_announce(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let is = |kind: &str| conditions.into_iter().flatten().any(|c| c.type_ == kind && c.status == "True");
-    is("Ready") && !is("NetworkUnavailable") && node.label(EXCLUDED).is_none()
+    is("Ready") && !is("NetworkUnavailable") && node.label(EXCLUDE_LABEL).is_none()
 }
 
 fn has_family(node: &Node, of: &IpAddr) -> bool {
@@ -241,7 +247,7 @@ fn has_family(node: &Node, of: &IpAddr) -> bool {
     own.any(|own| matches!(&*own.type_, "InternalIP" | "ExternalIP") && own.address.contains(':') == of.is_ipv6())
 }
 
-fn of_service(slice: &EndpointSlice, service: &Service) -> bool {
+fn belongs_to(slice: &EndpointSlice, service: &Service) -> bool {
     slice.namespace() == service.namespace() && slice.label(SERVICE_NAME) == Some(service.name())
 }
 
@@ -277,11 +283,11 @@ mod tests {
     /// Checks the addresses that the plan writes to the first Service's status. `None` means no write.
     fn check(services: &[Arc<Service>], reserved: &mut Reserved, expected: Option<&[&str]>) -> Plan {
         let plan = plan(&Observed { service: &services[0], services, pool: &pool() }, reserved);
-        let shown = status(&plan).map(|status| {
+        let current = status(&plan).map(|status| {
             let ingress = status["loadBalancer"]["ingress"].as_array().cloned().unwrap_or_default();
             ingress.iter().map(|ingress| ingress["ip"].as_str().unwrap_or_default().to_owned()).collect::<Vec<_>>()
         });
-        assert_eq!(shown, expected.map(|ips| ips.iter().map(ToString::to_string).collect()));
+        assert_eq!(current, expected.map(|ips| ips.iter().map(ToString::to_string).collect()));
         plan
     }
 
@@ -294,8 +300,8 @@ mod tests {
         check(&[b.clone(), a.clone(), c.clone()], reserved, Some(&["10.0.0.2"]));
         let failed = check(&[c.clone(), a.clone(), b], reserved, None);
         assert!(event_lines(&failed)[0].contains("no free IP in --load-balancer-addresses"), "{failed:?}");
-        let shown = service("a", json!({}), &["10.0.0.1"]);
-        check(&[shown, c.clone()], reserved, None);
+        let current = service("a", json!({}), &["10.0.0.1"]);
+        check(&[current, c.clone()], reserved, None);
         check(&[c], reserved, Some(&["10.0.0.1"]));
     }
 
@@ -303,8 +309,8 @@ mod tests {
     fn a_service_can_request_an_address() {
         let reserved = || Reserved::new();
         check(&[service("a", json!({"loadBalancerIP": "10.0.0.2"}), &[])], &mut reserved(), Some(&["10.0.0.2"]));
-        for asked in ["10.0.0.9", "here"] {
-            check(&[service("a", json!({"loadBalancerIP": asked}), &[])], &mut reserved(), None);
+        for requested in ["10.0.0.9", "here"] {
+            check(&[service("a", json!({"loadBalancerIP": requested}), &[])], &mut reserved(), None);
         }
         let taken = service("b", json!({}), &["10.0.0.2"]);
         check(&[service("a", json!({"loadBalancerIP": "10.0.0.2"}), &[]), taken], &mut reserved(), None);
@@ -317,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn another_class_keeps_an_address_from_newcomers_only() {
+    fn an_address_of_another_class_blocks_only_new_assignments() {
         let foreign = service("f", json!({"loadBalancerClass": "example.com/lb"}), &["10.0.0.1"]);
         check(&[service("a", json!({}), &["10.0.0.1"]), foreign.clone()], &mut Reserved::new(), None);
         check(&[service("a", json!({}), &[]), foreign], &mut Reserved::new(), Some(&["10.0.0.2"]));
@@ -330,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_answers() {
+    fn one_node_announces_each_address() {
         let nodes = ["a", "b", "c"].map(|name| node(name, "True", json!({})));
         let of = service("s", json!({}), &[]);
         let address = |number: u8| IpAddr::from([10, 0, 0, number]);
@@ -342,7 +348,7 @@ mod tests {
             assert!(before == after || before.as_deref() == Some("c"), "only what c answered for moves");
         }
         assert!(["a", "b", "c"].iter().all(|name| all.iter().filter(|n| n.as_deref() == Some(name)).count() > 10));
-        let unable = [node("a", "Unknown", json!({})), node("b", "True", json!({EXCLUDED: ""}))];
+        let unable = [node("a", "Unknown", json!({})), node("b", "True", json!({EXCLUDE_LABEL: ""}))];
         assert_eq!(announcing_node(&of, &address(1), &unable, &[]), None);
     }
 
@@ -391,7 +397,8 @@ mod tests {
 
     #[test]
     fn two_services_can_swap_their_addresses() {
-        let asking = |name, asked: &str, shown: &[&str]| service(name, json!({"loadBalancerIP": asked}), shown);
+        let asking =
+            |name, requested: &str, current: &[&str]| service(name, json!({"loadBalancerIP": requested}), current);
         let (one, two, reserved) = ("10.0.0.1", "10.0.0.2", &mut Reserved::new());
         check(&[asking("a", two, &[one]), asking("b", two, &[two])], reserved, None);
         check(&[asking("a", two, &[one]), asking("b", one, &[two])], reserved, Some(&[]));

@@ -13,18 +13,18 @@ use crate::plan::{Op, Plan};
 
 pub const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 pub const CLUSTER_INFO: &str = "cluster-info";
-const PREFIX: &str = "bootstrap-token-";
+const SECRET_NAME_PREFIX: &str = "bootstrap-token-";
 const KUBECONFIG: &str = "kubeconfig";
 const SIGNATURE: &str = "jws-kubeconfig-";
 
-fn text<'a>(secret: &'a Secret, key: &str) -> &'a str {
+fn data_text<'a>(secret: &'a Secret, key: &str) -> &'a str {
     let value = secret.data.as_ref().and_then(|data| data.get(key));
     value.and_then(|value| std::str::from_utf8(&value.0).ok()).unwrap_or_default()
 }
 
 /// Returns the token's expiry. A malformed one counts as expired.
 fn expiration(secret: &Secret) -> Option<Timestamp> {
-    let given = text(secret, "expiration");
+    let given = data_text(secret, "expiration");
     (!given.is_empty()).then(|| api::meta::deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
@@ -41,14 +41,14 @@ pub fn sign(info: &ConfigMap, tokens: &[Arc<Secret>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(kubeconfig) = info.data.as_ref().and_then(|data| data.get(KUBECONFIG)) else { return plan };
     let mut signatures = BTreeMap::new();
-    for token in tokens.iter().filter(|token| signs(token)) {
+    for token in tokens.iter().filter(|token| is_signing_token(token)) {
         match expiration(token) {
             Some(end) if end <= now => continue,
             Some(end) => plan.requeue_at(end, now),
             None => {}
         }
-        let id = text(token, "token-id");
-        signatures.insert(format!("{SIGNATURE}{id}"), detached(kubeconfig, id, text(token, "token-secret")));
+        let id = data_text(token, "token-id");
+        signatures.insert(format!("{SIGNATURE}{id}"), detached(kubeconfig, id, data_text(token, "token-secret")));
     }
     let mut signed = info.clone();
     let data = signed.data.get_or_insert_default();
@@ -60,13 +60,13 @@ pub fn sign(info: &ConfigMap, tokens: &[Arc<Secret>], now: Timestamp) -> Plan {
     plan
 }
 
-fn signs(token: &Secret) -> bool {
-    let id = text(token, "token-id");
-    let named = token.name().strip_prefix(PREFIX) == Some(id);
+fn is_signing_token(token: &Secret) -> bool {
+    let id = data_text(token, "token-id");
+    let named = token.name().strip_prefix(SECRET_NAME_PREFIX) == Some(id);
     named
         && !id.is_empty()
-        && !text(token, "token-secret").is_empty()
-        && text(token, "usage-bootstrap-signing") == "true"
+        && !data_text(token, "token-secret").is_empty()
+        && data_text(token, "usage-bootstrap-signing") == "true"
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
             .chain(data)
             .map(|(key, value)| ((*key).to_owned(), base64::prelude::BASE64_STANDARD.encode(value).into()))
             .collect();
-        let metadata = json!({"name": format!("{PREFIX}{id}"), "namespace": "kube-system", "uid": id});
+        let metadata = json!({"name": format!("{SECRET_NAME_PREFIX}{id}"), "namespace": "kube-system", "uid": id});
         Arc::new(object(json!({"metadata": metadata, "type": SECRET_TYPE, "data": data})))
     }
 

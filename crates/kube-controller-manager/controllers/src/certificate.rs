@@ -12,13 +12,13 @@ use pki::request::Subject;
 use crate::meta::{Meta, time};
 use crate::plan::{Guard, Op, Plan};
 
-const NODES: &str = "system:nodes";
-const NODE: &str = "system:node:";
+const NODES_GROUP: &str = "system:nodes";
+const NODE_USER_PREFIX: &str = "system:node:";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 /// The shortest certificate lifetime.
 const MIN_LIFETIME: SignedDuration = SignedDuration::from_mins(10);
-const KEPT_DONE: SignedDuration = SignedDuration::from_hours(1);
-const KEPT_PENDING: SignedDuration = SignedDuration::from_hours(24);
+const FINISHED_RETENTION: SignedDuration = SignedDuration::from_hours(1);
+const PENDING_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 /// A CA that parses and signs requests.
 pub trait Signer {
@@ -29,11 +29,11 @@ pub trait Signer {
 }
 
 /// Validates a request for one of the built-in signers. Returns the violation, if any.
-type Rule = fn(&Subject, &[String]) -> Option<String>;
-const SIGNERS: [(&str, Rule); 4] = [
-    ("kubernetes.io/kube-apiserver-client", client),
-    (KUBELET_CLIENT, kubelet_client),
-    ("kubernetes.io/kubelet-serving", kubelet_serving),
+type Validator = fn(&Subject, &[String]) -> Option<String>;
+const SIGNERS: [(&str, Validator); 4] = [
+    ("kubernetes.io/kube-apiserver-client", validate_client),
+    (KUBELET_CLIENT, validate_kubelet_client),
+    ("kubernetes.io/kubelet-serving", validate_kubelet_serving),
     ("kubernetes.io/legacy-unknown", |_, _| None),
 ];
 
@@ -42,26 +42,26 @@ fn extra_usage<'a>(usages: &'a [String], needed: &str) -> Option<&'a String> {
     usages.iter().find(|usage| !["digital signature", "key encipherment", needed].contains(&usage.as_str()))
 }
 
-fn lacks(usages: &[String], needed: &str) -> bool {
+fn lacks_usage(usages: &[String], needed: &str) -> bool {
     usages.iter().all(|usage| usage != needed)
 }
 
-fn client(_: &Subject, usages: &[String]) -> Option<String> {
+fn validate_client(_: &Subject, usages: &[String]) -> Option<String> {
     match extra_usage(usages, "client auth") {
         Some(usage) => Some(format!("invalid usage for client certificate: {usage}")),
-        None => {
-            lacks(usages, "client auth").then(|| "missing required usage for client certificate: client auth".into())
-        }
+        None => lacks_usage(usages, "client auth")
+            .then(|| "missing required usage for client certificate: client auth".into()),
     }
 }
 
 /// Validates a kubelet's CSR. `names` is the error in its subject alternative names, if any.
-fn kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &str) -> Option<String> {
-    let group = (subject.organizations != [NODES]).then_some("subject organization is not system:nodes");
-    let user =
-        (!subject.common_name.starts_with(NODE)).then_some("subject common name does not begin with system:node:");
-    let has_wrong_usages =
-        extra_usage(usages, needed).is_some() || lacks(usages, needed) || lacks(usages, "digital signature");
+fn validate_kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &str) -> Option<String> {
+    let group = (subject.organizations != [NODES_GROUP]).then_some("subject organization is not system:nodes");
+    let user = (!subject.common_name.starts_with(NODE_USER_PREFIX))
+        .then_some("subject common name does not begin with system:node:");
+    let has_wrong_usages = extra_usage(usages, needed).is_some()
+        || lacks_usage(usages, needed)
+        || lacks_usage(usages, "digital signature");
     let mut wanted = ["digital signature", "key encipherment", needed];
     wanted.sort_unstable();
     group
@@ -71,18 +71,18 @@ fn kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &s
         .or(has_wrong_usages.then(|| format!("usages did not match [{}]", wanted.join(" "))))
 }
 
-fn kubelet_client(subject: &Subject, usages: &[String]) -> Option<String> {
+fn validate_kubelet_client(subject: &Subject, usages: &[String]) -> Option<String> {
     let named = (subject.hosts + subject.others > 0).then_some("subjectAltNames are not allowed");
-    kubelet(subject, named, usages, "client auth")
+    validate_kubelet(subject, named, usages, "client auth")
 }
 
-fn kubelet_serving(subject: &Subject, usages: &[String]) -> Option<String> {
+fn validate_kubelet_serving(subject: &Subject, usages: &[String]) -> Option<String> {
     let names = match (subject.hosts, subject.others) {
         (0, _) => Some("DNS or IP subjectAltName is required"),
         (_, 0) => None,
         _ => Some("email and URI subjectAltNames are not allowed"),
     };
-    kubelet(subject, names, usages, "server auth")
+    validate_kubelet(subject, names, usages, "server auth")
 }
 
 fn condition<'c>(of: &'c CertificateSigningRequest, kind: &str) -> Option<&'c CertificateSigningRequestCondition> {
@@ -118,7 +118,7 @@ pub fn approve(request: &CertificateSigningRequest, signer: &dyn Signer, now: Ti
     }
     // A request that cannot be parsed is left pending, for manual review.
     let Ok(subject) = signer.subject(&text) else { return plan };
-    if kubelet_client(&subject, usages.as_deref().unwrap_or_default()).is_some() {
+    if validate_kubelet_client(&subject, usages.as_deref().unwrap_or_default()).is_some() {
         return plan;
     }
     let own = username.as_ref() == Some(&subject.common_name);
@@ -127,13 +127,13 @@ pub fn approve(request: &CertificateSigningRequest, signer: &dyn Signer, now: Ti
     let mut done = request.clone();
     let message = format!("Auto approving {whose}kubelet client certificate after SubjectAccessReview.");
     add_condition(&mut done, "Approved", "AutoApproved", message, now);
-    let asked = permissions.iter().map(|permission| may_create(&request.spec, permission)).collect();
-    plan.push(Op::update_sub(&done, "approval").guarded(Guard::Permitted(asked)));
+    let asked = permissions.iter().map(|permission| access_review(&request.spec, permission)).collect();
+    plan.push(Op::update_subresource(&done, "approval").guarded(Guard::Permitted(asked)));
     plan
 }
 
 /// Builds a review of whether the requester may create this CSR subresource, which exists only for authorization.
-fn may_create(of: &CertificateSigningRequestSpec, subresource: &str) -> SubjectAccessReviewSpec {
+fn access_review(of: &CertificateSigningRequestSpec, subresource: &str) -> SubjectAccessReviewSpec {
     SubjectAccessReviewSpec {
         user: of.username.clone(),
         uid: of.uid.clone(),
@@ -160,7 +160,7 @@ pub fn sign(request: &CertificateSigningRequest, signer: &dyn Signer, now: Times
     };
     let mut done = request.clone();
 
-    match certificate(&request.spec, *rule, signer) {
+    match issue_certificate(&request.spec, *rule, signer) {
         Ok(pem) => done.status.get_or_insert_default().certificate = Some(ByteString(pem.into_bytes())),
         Err(why) => add_condition(&mut done, "Failed", "SignerValidationFailure", why, now),
     }
@@ -168,7 +168,11 @@ pub fn sign(request: &CertificateSigningRequest, signer: &dyn Signer, now: Times
     plan
 }
 
-fn certificate(spec: &CertificateSigningRequestSpec, rule: Rule, signer: &dyn Signer) -> Result<String, String> {
+fn issue_certificate(
+    spec: &CertificateSigningRequestSpec,
+    rule: Validator,
+    signer: &dyn Signer,
+) -> Result<String, String> {
     let text = String::from_utf8_lossy(&spec.request.0);
     let usages = spec.usages.clone().unwrap_or_default();
     if let Some(why) = rule(&signer.subject(&text)?, &usages) {
@@ -193,10 +197,10 @@ pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
     let due = match decided {
         // An approved CSR counts as pending, because its signer may be slow.
         Some(decided) if decided.type_ == "Approved" && !is_issued(request) => {
-            since(decided).unwrap_or_else(|| request.created()) + KEPT_PENDING
+            since(decided).unwrap_or_else(|| request.created()) + PENDING_RETENTION
         }
-        Some(decided) => since(decided).unwrap_or_else(|| request.created()) + KEPT_DONE,
-        None => request.created() + KEPT_PENDING,
+        Some(decided) => since(decided).unwrap_or_else(|| request.created()) + FINISHED_RETENTION,
+        None => request.created() + PENDING_RETENTION,
     };
     let due = expiry(request).map_or(due, |end| end.min(due));
     if request.deleting() { Plan::default() } else { Plan::when_due(due, now, || Op::delete(request)) }

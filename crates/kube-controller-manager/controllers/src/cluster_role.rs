@@ -1,4 +1,4 @@
-//! Aggregated ClusterRoles: their rules are those of all roles their selectors match.
+//! ClusterRole aggregation: gives a ClusterRole the rules of all ClusterRoles that its `aggregationRule` selects.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_are_those_of_the_parts_each_once() {
+    fn aggregated_rules_are_deduplicated() {
         let role = |name: &str, part: &str, verbs: &[&str]| json!({"metadata": {"name": name, "labels": {"part": part}}, "rules": rules(verbs)});
         let check = |own: &[&str], is_aggregated: bool, expected: Option<&[&str]>| {
             let mut whole = role("whole", "yes", own);

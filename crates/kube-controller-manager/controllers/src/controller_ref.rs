@@ -11,8 +11,8 @@ use crate::pods::TRACKING_FINALIZER;
 use crate::selector::Labels;
 
 /// The objects that belong to the owner, and the patches that adopt or release objects.
-pub struct Claim<T> {
-    pub mine: Vec<Arc<T>>,
+pub struct Claimed<T> {
+    pub owned: Vec<Arc<T>>,
     pub ops: Vec<Op>,
 }
 
@@ -22,18 +22,18 @@ pub fn claim<O: Object, T: Object>(
     owner: &O,
     candidates: &[Arc<T>],
     matches: impl Fn(Option<&Labels>) -> bool,
-) -> Claim<T> {
-    let mut found = Claim { mine: Vec::new(), ops: Vec::new() };
+) -> Claimed<T> {
+    let mut found = Claimed { owned: Vec::new(), ops: Vec::new() };
     for candidate in candidates {
         let matching = matches(candidate.meta().labels.as_ref());
         match candidate.controller() {
             Some(reference) if reference.uid != owner.uid() => {}
-            Some(_) if matching => found.mine.push(candidate.clone()),
+            Some(_) if matching => found.owned.push(candidate.clone()),
             Some(_) if !owner.deleting() => found.ops.push(release(owner, candidate.as_ref())),
             Some(_) => {}
             None if matching && !owner.deleting() && !candidate.deleting() => {
                 found.ops.push(adopt(owner, candidate.as_ref()));
-                found.mine.push(candidate.clone());
+                found.owned.push(candidate.clone());
             }
             None => {}
         }

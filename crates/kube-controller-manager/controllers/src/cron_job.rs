@@ -40,7 +40,7 @@ struct CronJobSync<'a> {
 }
 
 pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
-    let mut view = CronJobSync {
+    let mut sync = CronJobSync {
         cron_job: observed.cron_job,
         spec: &observed.cron_job.spec,
         jobs: observed.jobs,
@@ -50,27 +50,27 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
         now,
         plan: Plan::default(),
     };
-    view.update_status_from_jobs();
-    view.warn();
+    sync.update_status_from_jobs();
+    sync.emit_warnings();
     // Until `lastScheduleTime` is stored, the Job is the only record of its run, so cleanup and scheduling wait for the
     // next sync.
     let recorded = observed.cron_job.status.as_ref().and_then(|status| status.last_schedule_time.as_ref());
     // A finished Job is also recorded first, because the creation of the next one may be rejected.
     let active = |status: &CronJobStatus| status.active.as_ref().map_or(0, Vec::len);
-    let has_ended = active(&view.status) < observed.cron_job.status.as_ref().map_or(0, active);
-    if recorded == view.status.last_schedule_time.as_ref() && !has_ended {
-        view.clean_up();
-        view.plan = view.plan.each_independent();
-        if !view.cron_job.deleting() {
-            view.schedule();
+    let has_ended = active(&sync.status) < observed.cron_job.status.as_ref().map_or(0, active);
+    if recorded == sync.status.last_schedule_time.as_ref() && !has_ended {
+        sync.clean_up();
+        sync.plan = sync.plan.all_independent();
+        if !sync.cron_job.deleting() {
+            sync.schedule();
         }
     }
-    view.write_status();
-    view.plan
+    sync.write_status();
+    sync.plan
 }
 
-/// A manually created Job neither blocks a run nor is replaced by one. A scheduled Job does, even before the status
-/// lists it.
+/// Whether a Job counts for the concurrency policy. A manually created Job does not. A scheduled one does, even before
+/// `status.active` lists it.
 fn is_active(cron_job: &CronJob, job: &Job) -> bool {
     let mut listed = cron_job.status.iter().flat_map(|status| status.active.iter().flatten());
     finished_condition(job).is_none()
@@ -84,7 +84,7 @@ fn scheduled_for(cron_job: &CronJob, job: &Job) -> Option<Timestamp> {
 
 /// Splits a `TZ=` or `CRON_TZ=` prefix off the schedule. Older Kubernetes versions accepted those, and such CronJobs
 /// stay valid.
-fn zone_and_times(spec: &CronJobSpec) -> (Option<&str>, &str) {
+fn split_time_zone(spec: &CronJobSpec) -> (Option<&str>, &str) {
     let zoned = spec.schedule.strip_prefix("TZ=").or_else(|| spec.schedule.strip_prefix("CRON_TZ="));
     match zoned.and_then(|rest| rest.split_once(' ')) {
         Some((zone, times)) => (Some(zone), times),
@@ -123,9 +123,9 @@ impl CronJobSync<'_> {
             .map(|entry| ObjectReference { resource_version: None, ..entry })
             .collect();
         self.status.active = (!active.is_empty()).then_some(active);
-        let served =
+        let started =
             self.jobs.iter().filter_map(|job| scheduled_for(self.cron_job, job)).filter(|due| *due <= self.now);
-        self.status.last_schedule_time = served.map(Time).chain(self.status.last_schedule_time.take()).max();
+        self.status.last_schedule_time = started.map(Time).chain(self.status.last_schedule_time.take()).max();
         let complete = self.jobs.iter().filter(|job| finished_condition(job).is_some_and(|c| c.type_ == "Complete"));
         let finished = complete.filter_map(|job| job.status.as_ref()?.completion_time.clone()).max();
         if finished > self.status.last_successful_time {
@@ -133,7 +133,7 @@ impl CronJobSync<'_> {
         }
     }
 
-    fn warn(&mut self) {
+    fn emit_warnings(&mut self) {
         let unexpected =
             self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(self.cron_job, job));
         // Unlike upstream, only the newest unexpected Job is reported.
@@ -188,7 +188,7 @@ impl CronJobSync<'_> {
         if self.spec.suspend == Some(true) {
             return;
         }
-        let (zone_name, times) = zone_and_times(self.spec);
+        let (zone_name, times) = split_time_zone(self.spec);
         let zone = match zone_name.map(time_zone).transpose() {
             Ok(zone) => zone.unwrap_or_else(|| self.local_zone.clone()),
             Err(error) => {
@@ -203,13 +203,13 @@ impl CronJobSync<'_> {
                 let message = format!("unparseable schedule: \"{}\" : {error}", self.spec.schedule);
                 self.plan.events.push(warning(&self.about, "UnparseableSchedule", message));
             }
-            Ok(schedule) => self.follow(&schedule, &zone),
+            Ok(schedule) => self.start_due_and_requeue(&schedule, &zone),
         }
     }
 
-    fn follow(&mut self, schedule: &Schedule, zone: &TimeZone) {
+    fn start_due_and_requeue(&mut self, schedule: &Schedule, zone: &TimeZone) {
         if let Some(due) = self.latest_due(schedule, zone) {
-            self.start(due);
+            self.start_job(due);
         }
         match schedule.next(schedule.skip(self.last_start(), self.now), zone) {
             Some(next) => self.plan.requeue_at(next, self.now),
@@ -263,7 +263,7 @@ impl CronJobSync<'_> {
         }
     }
 
-    fn start(&mut self, due: Timestamp) {
+    fn start_job(&mut self, due: Timestamp) {
         let too_late =
             self.spec.starting_deadline_seconds.is_some_and(|deadline| after_seconds(due, deadline) < self.now);
         if too_late {
@@ -292,8 +292,8 @@ impl CronJobSync<'_> {
         let message = format!("Created job {}", job.name());
         self.plan.push(
             Op::create(&job)
-                .counted([CRON_SKEW.elapsed(due, self.now)])
-                .or_exists()
+                .with_samples([CRON_SKEW.elapsed(due, self.now)])
+                .tolerate_exists()
                 .guarded(Guard::unchanged(self.cron_job))
                 .on_success(normal(&self.about, "SuccessfulCreate", message))
                 .on_failure(warning(&self.about, "FailedCreate", "Error creating job: {error}")),
@@ -305,7 +305,7 @@ impl CronJobSync<'_> {
         let template = self.spec.job_template.clone();
         let meta = template.metadata.unwrap_or_default();
         let mut annotations = meta.annotations.unwrap_or_default();
-        annotations.insert(SCHEDULED_TIMESTAMP.into(), self.in_zone(due));
+        annotations.insert(SCHEDULED_TIMESTAMP.into(), self.format_in_zone(due));
         Job {
             metadata: ObjectMeta {
                 name: Some(name),
@@ -320,7 +320,7 @@ impl CronJobSync<'_> {
         }
     }
 
-    fn in_zone(&self, due: Timestamp) -> String {
+    fn format_in_zone(&self, due: Timestamp) -> String {
         let zone = self.spec.time_zone.as_deref().and_then(|name| time_zone(name).ok());
         match zone {
             Some(zone) => due.to_zoned(zone).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string().replace("+00:00", "Z"),
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn times_come_due_once() {
+    fn each_scheduled_time_starts_one_job() {
         check(json!({}), &[], "2026-01-01T00:09:59Z", &[]);
         // 2026-01-01T00:10 is minute 29453770 of the epoch.
         check(json!({}), &[], "2026-01-01T00:10:00Z", &["create jobs/c-29453770"]);
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vast_deadline_is_none_and_a_hundred_are_not_too_many() {
+    fn a_huge_deadline_is_no_deadline_and_100_missed_starts_cause_no_warning() {
         let spec = json!({"schedule": "* * * * *", "startingDeadlineSeconds": i64::MAX});
         assert_eq!(event_lines(&run(spec, &[], "2026-01-01T01:45:00Z")), ["SuccessfulCreate: Created job c-29453865"]);
     }

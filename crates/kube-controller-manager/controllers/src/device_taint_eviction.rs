@@ -27,7 +27,7 @@ pub struct Observed<'a> {
 pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaintRule>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let devices = allocation(claim).map(results).unwrap_or_default();
-    let by_slices = devices.iter().filter_map(|device| due(device, observed, now)).min();
+    let by_slices = devices.iter().filter_map(|device| eviction_time(device, observed, now)).min();
     let by_rule = evicting_rules(claim, rules, now).min_by_key(|(_, due)| *due);
     // A cached rule may have been deleted or changed, so it is read again if it is the only cause.
     let (due, guard) = match (by_slices, by_rule) {
@@ -46,11 +46,11 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaint
         plan.push(
             Op::delete(&*pod)
                 .on_success(event)
-                .counted([DEVICE_TAINT_DELETIONS.of(1), DEVICE_TAINT_DELAY.elapsed(due, now)]),
+                .with_samples([DEVICE_TAINT_DELETIONS.of(1), DEVICE_TAINT_DELAY.elapsed(due, now)]),
         );
     }
     plan.ops.iter_mut().for_each(|op| op.guard.clone_from(&guard));
-    plan.each_independent()
+    plan.all_independent()
 }
 
 /// Returns the scheduled pods that use a claim and are not yet terminating.
@@ -94,7 +94,7 @@ pub fn has_no_execute_taint(slice: &ResourceSlice) -> bool {
 }
 
 /// Returns when the pods that use a device must be evicted, if ever.
-fn due(of: &DeviceRequestAllocationResult, observed: &Observed, now: Timestamp) -> Option<Timestamp> {
+fn eviction_time(of: &DeviceRequestAllocationResult, observed: &Observed, now: Timestamp) -> Option<Timestamp> {
     let slices = (observed.slices)(&of.driver, &of.pool);
     let newest = slices.iter().map(|slice| slice.spec.pool.generation).max()?;
     let current = slices.iter().filter(|slice| slice.spec.pool.generation == newest);

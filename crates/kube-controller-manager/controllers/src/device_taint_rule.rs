@@ -16,7 +16,7 @@ use crate::plan::{Op, Plan};
 
 const IN_PROGRESS: &str = "EvictionInProgress";
 /// The shortest time between two updates for one generation.
-const UPDATE_SECONDS: i64 = 10;
+const MIN_UPDATE_INTERVAL_SECONDS: i64 = 10;
 
 /// The objects that a rule can affect. They are read only when the condition may need an update.
 pub trait Cluster {
@@ -34,7 +34,7 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
     let mut conditions = rule.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let current = conditions.find(|it| it.type_ == IN_PROGRESS && it.observed_generation == rule.metadata.generation);
     if let Some(current) = current {
-        let due = after_seconds(current.last_transition_time.0, UPDATE_SECONDS);
+        let due = after_seconds(current.last_transition_time.0, MIN_UPDATE_INTERVAL_SECONDS);
         if effect != "NoExecute" {
             return plan;
         } else if due > now {
@@ -45,10 +45,10 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
     // The count of evictions is lost in a restart.
     let has_started = evicted > 0 || current.is_some_and(|it| it.reason != "NotStarted");
     let (reason, mut message) = match effect {
-        "NoExecute" => match pending(rule, cluster, now) {
+        "NoExecute" => match pending_evictions(rule, cluster, now) {
             (0, _) => (if has_started { "Completed" } else { "NotStarted" }, String::new()),
             (pods, namespaces) => {
-                let pods = counted(pods, "pod needs", "pods need");
+                let pods = pluralize(pods, "pod needs", "pods need");
                 ("PodsPendingEviction", format!("{pods} to be evicted in {namespaces}."))
             }
         },
@@ -56,14 +56,14 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
         _ => ("OtherEffect", "Eviction only happens for the NoExecute effect.".to_owned()),
     };
     if evicted > 0 {
-        let both = format!("{message} {} evicted since starting the controller.", counted(evicted, "pod", "pods"));
+        let both = format!("{message} {} evicted since starting the controller.", pluralize(evicted, "pod", "pods"));
         both.trim_start().clone_into(&mut message);
     }
     if current.is_some_and(|it| it.reason == reason && (it.message == message || message.is_empty())) {
         return plan;
     }
-    let mut shown = rule.clone();
-    let conditions = shown.status.get_or_insert_default().conditions.get_or_insert_default();
+    let mut updated = rule.clone();
+    let conditions = updated.status.get_or_insert_default().conditions.get_or_insert_default();
     conditions.retain(|it| it.type_ != IN_PROGRESS);
     conditions.push(Condition {
         type_: IN_PROGRESS.to_owned(),
@@ -73,12 +73,12 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
         observed_generation: rule.metadata.generation,
         last_transition_time: time(now),
     });
-    plan.push(Op::update_status(&shown));
+    plan.push(Op::update_status(&updated));
     plan
 }
 
 /// Counts the pods that the rule evicts now or later if its effect is `NoExecute`, and describes their namespaces.
-fn pending(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> (usize, String) {
+fn pending_evictions(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> (usize, String) {
     let (mut pods, mut namespaces) = (BTreeSet::new(), BTreeSet::new());
     for claim in cluster.claims().iter().filter(|claim| due_by_rule(claim, rule, now).is_some()) {
         for pod in users(claim, &|name| cluster.pod(claim.namespace(), name)) {
@@ -86,7 +86,7 @@ fn pending(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> (us
             namespaces.insert(claim.namespace().to_owned());
         }
     }
-    (pods.len(), counted(namespaces.len(), "namespace", "different namespaces"))
+    (pods.len(), pluralize(namespaces.len(), "namespace", "different namespaces"))
 }
 
 fn preview(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> String {
@@ -101,17 +101,17 @@ fn preview(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> Str
     let claims = cluster.claims();
     let devices = claims.iter().filter_map(|claim| allocation(claim)).flat_map(results);
     let allocated = devices.filter(|it| selects(rule, [&it.driver, &it.pool, &it.device])).count();
-    let (pods, namespaces) = pending(rule, cluster, now);
+    let (pods, namespaces) = pending_evictions(rule, cluster, now);
     format!(
         "{} selected. {} selected. {} would be evicted in {namespaces} if the effect was NoExecute. This information \
          will not be updated again. Recreate the DeviceTaintRule to trigger an update.",
-        counted(published, "published device", "published devices"),
-        counted(allocated, "allocated device", "allocated devices"),
-        counted(pods, "pod", "pods"),
+        pluralize(published, "published device", "published devices"),
+        pluralize(allocated, "allocated device", "allocated devices"),
+        pluralize(pods, "pod", "pods"),
     )
 }
 
-fn counted(count: usize, one: &str, many: &str) -> String {
+fn pluralize(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 

@@ -47,12 +47,12 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         plan.events.push(normal(&reference(budget), "NoPods", "No matching pods found"));
     }
     let disrupted = still_disrupted(budget, &pods, now, &mut plan);
-    let status = match counts(observed, &pods, &mut plan) {
+    let status = match expected_counts(observed, &pods, &mut plan) {
         Ok(counts) => {
             let is_healthy =
                 |pod: &Pod| pods::is_active(pod) && pods::is_ready(pod) && !disrupted.contains_key(pod.name());
             let healthy = i32::try_from(pods.iter().filter(|pod| is_healthy(pod)).count()).unwrap_or(i32::MAX);
-            build(budget, healthy, &counts, disrupted, now)
+            build_status(budget, healthy, &counts, disrupted, now)
         }
         Err(why) => {
             let message = format!("Failed to calculate the number of expected pods: {why}");
@@ -82,12 +82,12 @@ pub fn overlap(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event>
 }
 
 /// Whether the PDB is relative to the desired replicas of the pods' workloads.
-pub fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
-    let is_share = |spec: &PodDisruptionBudgetSpec| matches!(spec.min_available, Some(IntOrString::String(_)));
-    budget.spec.as_ref().is_some_and(|spec| spec.max_unavailable.is_some() || is_share(spec))
+pub fn needs_scales(budget: &PodDisruptionBudget) -> bool {
+    let is_percentage = |spec: &PodDisruptionBudgetSpec| matches!(spec.min_available, Some(IntOrString::String(_)));
+    budget.spec.as_ref().is_some_and(|spec| spec.max_unavailable.is_some() || is_percentage(spec))
 }
 
-fn counts(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<ExpectedCounts, String> {
+fn expected_counts(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<ExpectedCounts, String> {
     use IntOrString::{Int, String as Text};
     let spec = observed.budget.spec.clone().unwrap_or_default();
     if let Some(max) = &spec.max_unavailable {
@@ -151,7 +151,7 @@ fn still_disrupted(
     kept
 }
 
-fn build(
+fn build_status(
     budget: &PodDisruptionBudget,
     healthy: i32,
     counts: &ExpectedCounts,
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_pod_is_passed_over_and_an_unknown_owner_is_not() {
+    fn an_unmanaged_pod_is_skipped_and_an_unknown_owner_is_an_error() {
         let spec = json!({"selector": {}, "maxUnavailable": 1});
         let budget: PodDisruptionBudget =
             object(json!({"metadata": {"name": "b"}, "spec": spec, "status": {"expectedPods": 1}}));
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn vast_owners_do_not_overflow() {
+    fn huge_replica_counts_do_not_overflow() {
         let budget: PodDisruptionBudget =
             object(json!({"metadata": {"name": "b"}, "spec": {"selector": {}, "maxUnavailable": 1}}));
         let pods = ["a", "b"].map(|name| crate::testing::pod(name, name, json!({}), "Running", true));

@@ -48,12 +48,12 @@ pub fn plan(observed: &Observed) -> Plan {
     if service_pods::managed_selector(service).is_none() {
         return plan;
     }
-    let families = families(service);
+    let families = ip_families(service);
     // Slices owned by an earlier Service of this name are not reused, because they would outlive this one.
     let is_own =
         |slice: &Arc<EndpointSlice>| slice.controlled_by(service.uid()) && families.contains(&slice.address_type);
     let (own, others): (Vec<_>, Vec<_>) = observed.slices.iter().cloned().partition(is_own);
-    let pods = &listed(observed, &mut plan);
+    let pods = &endpoint_pods(observed, &mut plan);
     for family in families {
         plan_family(&Observed { slices: &own, pods, ..*observed }, &family, &mut plan);
     }
@@ -76,21 +76,22 @@ pub fn plan(observed: &Observed) -> Plan {
 
 /// Returns the pods that are endpoints. Pods of a deleted node are omitted, because nothing would mark them as not
 /// ready.
-fn listed(observed: &Observed, plan: &mut Plan) -> Vec<Arc<Pod>> {
+fn endpoint_pods(observed: &Observed, plan: &mut Plan) -> Vec<Arc<Pod>> {
     let service = observed.service;
     let is_gone = |node: &str| !node.is_empty() && (observed.node)(node).is_none();
-    let is_lost = |pod: &Arc<Pod>| !service_pods::publishes_not_ready(service) && is_gone(pods::node_name(pod));
+    let is_on_deleted_node =
+        |pod: &Arc<Pod>| !service_pods::publishes_not_ready(service) && is_gone(pods::node_name(pod));
     let all = observed.pods.iter().filter(|pod| service_pods::has_endpoint(pod, true));
-    let (lost, listed): (Vec<_>, Vec<_>) = all.cloned().partition(is_lost);
+    let (lost, listed): (Vec<_>, Vec<_>) = all.cloned().partition(is_on_deleted_node);
     if let Some(pod) = lost.first() {
         let (namespace, name, node) = (service.namespace(), service.name(), pods::node_name(pod));
         let why = format!("skipping Pod {} for Service {namespace}/{name}: Node {node} Not Found", pod.name());
-        plan.events.push(failure(service, &why));
+        plan.events.push(failure_event(service, &why));
     }
     listed
 }
 
-/// How many endpoints are added to these slices, removed from them, and changed.
+/// Returns the numbers of added, removed and changed endpoints.
 pub(crate) fn count_changes<'a>(
     slices: impl Iterator<Item = &'a EndpointSlice>,
     wanted: impl Iterator<Item = &'a Endpoint>,
@@ -102,15 +103,15 @@ pub(crate) fn count_changes<'a>(
     [after.len() - kept.len(), before.len() - kept.len(), kept.iter().filter(|differs| **differs).count()]
 }
 
-fn families(service: &Service) -> Vec<String> {
+fn ip_families(service: &Service) -> Vec<String> {
     let families = service.spec.as_ref().and_then(|spec| spec.ip_families.clone()).unwrap_or_default();
     if families.is_empty() { vec!["IPv4".to_owned()] } else { families }
 }
 
-fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<Port>, Endpoints> {
+fn endpoints_by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<Port>, Endpoints> {
     let mut wanted: BTreeMap<Vec<Port>, Endpoints> = BTreeMap::new();
     for pod in observed.pods {
-        if let Some(endpoint) = endpoint(observed, pod, family) {
+        if let Some(endpoint) = pod_endpoint(observed, pod, family) {
             let mut ports = service_pods::ports(observed.service, pod);
             ports.sort();
             wanted.entry(ports).or_default().insert(pod.uid().to_owned(), endpoint);
@@ -118,7 +119,7 @@ fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<
     }
     if topology::is_auto(observed.service) {
         add_topology_hints(observed, family, &mut wanted, plan);
-    } else if observed.was_auto && is_hinted(observed, family) {
+    } else if observed.was_auto && has_hints(observed, family) {
         let message = format!("Topology Aware Hints has been disabled, addressType: {family}");
         plan.events.push(warning(&reference(observed.service), "TopologyAwareHintsDisabled", message));
     }
@@ -126,7 +127,7 @@ fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<
 }
 
 fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
-    let mut wanted = by_ports(observed, family, plan);
+    let mut wanted = endpoints_by_ports(observed, family, plan);
     let mut existing: BTreeMap<Vec<Port>, Vec<&Arc<EndpointSlice>>> = BTreeMap::new();
     for slice in observed.slices.iter().filter(|slice| slice.address_type == family && !slice.deleting()) {
         existing.entry(ports_of(slice)).or_default().push(slice);
@@ -143,14 +144,14 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
         existing.into_iter().partition(|(ports, _)| wanted.contains_key(ports));
     for (ports, endpoints) in wanted {
         let slices = fitting.remove(&ports).or_else(|| Some(spare.pop_first()?.1)).unwrap_or_default();
-        let shape = SliceTemplate {
+        let template = SliceTemplate {
             service: observed.service,
             family,
             ports: &ports,
             trigger_time,
-            most: observed.max_endpoints,
+            max_endpoints: observed.max_endpoints,
         };
-        pack(&shape, endpoints, &slices, plan);
+        pack_into_slices(&template, endpoints, &slices, plan);
     }
     plan.ops.extend(spare.into_values().flatten().map(|slice| delete(observed.service, slice)));
 }
@@ -162,13 +163,13 @@ fn trigger_time(observed: &Observed, family: &str, wanted: &BTreeMap<Vec<Port>, 
     }
     let of_family = observed.slices.iter().filter(|slice| slice.address_type == family);
     let before = serving(of_family.flat_map(|slice| slice.endpoints.iter().flatten()));
-    let turned = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
+    let changed_readiness = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
         pods::is_ready(pod) != before.contains(pod.uid()) && wanted.values().any(|of| of.contains_key(pod.uid()))
     });
-    service_pods::trigger_time(observed.slices.is_empty().then_some(observed.service), turned)
+    service_pods::trigger_time(observed.slices.is_empty().then_some(observed.service), changed_readiness)
 }
 
-fn is_hinted(observed: &Observed, family: &str) -> bool {
+fn has_hints(observed: &Observed, family: &str) -> bool {
     let of_family = observed.slices.iter().filter(|slice| slice.address_type == family);
     of_family.flat_map(|slice| slice.endpoints.iter().flatten()).any(|endpoint| endpoint.hints.is_some())
 }
@@ -177,7 +178,7 @@ fn add_topology_hints(observed: &Observed, family: &str, wanted: &mut BTreeMap<V
     let mut endpoints: Vec<&mut Endpoint> = wanted.values_mut().flat_map(Endpoints::values_mut).collect();
     let about = reference(observed.service);
     match topology::hint(&mut endpoints, &(observed.nodes)()) {
-        Ok(()) if is_hinted(observed, family) => {}
+        Ok(()) if has_hints(observed, family) => {}
         Ok(()) => {
             let message = format!("Topology Aware Hints has been enabled, addressType: {family}");
             plan.events.push(normal(&about, "TopologyAwareHintsEnabled", message));
@@ -190,7 +191,7 @@ fn add_topology_hints(observed: &Observed, family: &str, wanted: &mut BTreeMap<V
 }
 
 /// The planned contents of one slice.
-struct Draft<'a> {
+struct SliceDraft<'a> {
     slice: &'a Arc<EndpointSlice>,
     endpoints: Vec<Endpoint>,
     changed: bool,
@@ -202,59 +203,59 @@ struct SliceTemplate<'a> {
     family: &'a str,
     ports: &'a [Port],
     trigger_time: Option<Timestamp>,
-    most: usize,
+    max_endpoints: usize,
 }
 
-fn pack(shape: &SliceTemplate, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
-    let service = shape.service;
-    let mut drafts: Vec<Draft> = slices.iter().map(|slice| keep(slice, &mut wanted)).collect();
-    let mut fresh: Vec<Endpoint> = wanted.into_values().collect();
+fn pack_into_slices(template: &SliceTemplate, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
+    let service = template.service;
+    let mut drafts: Vec<SliceDraft> = slices.iter().map(|slice| keep_wanted(slice, &mut wanted)).collect();
+    let mut unplaced: Vec<Endpoint> = wanted.into_values().collect();
     for draft in &mut drafts {
-        draft.changed |= draft.slice.meta().labels.as_ref() != Some(&labels(service));
-        draft.changed |= ports_of(draft.slice) != shape.ports;
+        draft.changed |= draft.slice.meta().labels.as_ref() != Some(&slice_labels(service));
+        draft.changed |= ports_of(draft.slice) != template.ports;
         if draft.changed {
-            fill(draft, &mut fresh, shape.most);
+            fill_slice(draft, &mut unplaced, template.max_endpoints);
         }
     }
     while let Some(draft) = drafts
         .iter_mut()
-        .filter(|draft| !fresh.is_empty() && draft.endpoints.len() < shape.most)
+        .filter(|draft| !unplaced.is_empty() && draft.endpoints.len() < template.max_endpoints)
         .max_by_key(|draft| draft.endpoints.len())
     {
-        fill(draft, &mut fresh, shape.most);
+        fill_slice(draft, &mut unplaced, template.max_endpoints);
         draft.changed = true;
     }
-    let has_no_endpoints = drafts.iter().all(|draft| draft.endpoints.is_empty()) && fresh.is_empty();
+    let has_no_endpoints = drafts.iter().all(|draft| draft.endpoints.is_empty()) && unplaced.is_empty();
     for (index, draft) in drafts.iter().enumerate() {
         if draft.endpoints.is_empty() && !(has_no_endpoints && index == 0) {
             plan.push(delete(service, draft.slice));
         } else if draft.changed {
-            plan.push(updated(shape, draft));
+            plan.push(update_slice(template, draft));
         }
     }
-    if drafts.is_empty() && fresh.is_empty() {
-        plan.push(created(shape, &[]));
+    if drafts.is_empty() && unplaced.is_empty() {
+        plan.push(create_slice(template, &[]));
     }
-    for chunk in fresh.chunks(shape.most) {
-        plan.push(created(shape, chunk));
+    for chunk in unplaced.chunks(template.max_endpoints) {
+        plan.push(create_slice(template, chunk));
     }
 }
 
 /// Keeps the slice's endpoints that are still wanted, updates them, and removes them from `wanted`.
-fn keep<'a>(slice: &'a Arc<EndpointSlice>, wanted: &mut Endpoints) -> Draft<'a> {
+fn keep_wanted<'a>(slice: &'a Arc<EndpointSlice>, wanted: &mut Endpoints) -> SliceDraft<'a> {
     let old: &[Endpoint] = slice.endpoints.as_deref().unwrap_or_default();
     let uid = |endpoint: &Endpoint| endpoint.target_ref.as_ref().and_then(|target| target.uid.clone());
     let endpoints: Vec<Endpoint> = old.iter().filter_map(|endpoint| wanted.remove(&uid(endpoint)?)).collect();
     let changed = endpoints != old;
-    Draft { slice, endpoints, changed }
+    SliceDraft { slice, endpoints, changed }
 }
 
-fn fill(draft: &mut Draft, fresh: &mut Vec<Endpoint>, most: usize) {
-    let room = most.saturating_sub(draft.endpoints.len()).min(fresh.len());
-    draft.endpoints.extend(fresh.drain(..room));
+fn fill_slice(draft: &mut SliceDraft, unplaced: &mut Vec<Endpoint>, max_endpoints: usize) {
+    let room = max_endpoints.saturating_sub(draft.endpoints.len()).min(unplaced.len());
+    draft.endpoints.extend(unplaced.drain(..room));
 }
 
-fn endpoint(observed: &Observed, pod: &Pod, family: &str) -> Option<Endpoint> {
+fn pod_endpoint(observed: &Observed, pod: &Pod, family: &str) -> Option<Endpoint> {
     let v6 = family == "IPv6";
     let addresses: Vec<String> = service_pods::addresses(pod)
         .into_iter()
@@ -309,7 +310,7 @@ fn ports_of(slice: &EndpointSlice) -> Vec<Port> {
     ports
 }
 
-fn labels(service: &Service) -> Labels {
+fn slice_labels(service: &Service) -> Labels {
     let mut labels = service.meta().labels.clone().unwrap_or_default();
     labels.remove(HEADLESS_LABEL);
     if service_pods::is_headless(service) {
@@ -330,12 +331,15 @@ fn slice_ports(ports: &[Port]) -> Option<Vec<EndpointPort>> {
     (!ports.is_empty()).then(|| ports.iter().map(convert).collect())
 }
 
-fn created(&SliceTemplate { service, family, ports, trigger_time, .. }: &SliceTemplate, endpoints: &[Endpoint]) -> Op {
+fn create_slice(
+    &SliceTemplate { service, family, ports, trigger_time, .. }: &SliceTemplate,
+    endpoints: &[Endpoint],
+) -> Op {
     let mut slice = EndpointSlice {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", service.name())),
             namespace: service.meta().namespace.clone(),
-            labels: Some(labels(service)),
+            labels: Some(slice_labels(service)),
             owner_references: Some(vec![controller_reference(service)]),
             ..ObjectMeta::default()
         },
@@ -344,33 +348,39 @@ fn created(&SliceTemplate { service, family, ports, trigger_time, .. }: &SliceTe
         ports: slice_ports(ports),
     };
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
-    failing(in_family(Op::create, &slice).counted([SLICE_CHANGES.of(1).with("operation", "create")]), service)
+    with_event(
+        per_family_op(Op::create, &slice).with_samples([SLICE_CHANGES.of(1).with("operation", "create")]),
+        service,
+    )
 }
 
-fn updated(&SliceTemplate { service, ports, trigger_time, .. }: &SliceTemplate, draft: &Draft) -> Op {
+fn update_slice(&SliceTemplate { service, ports, trigger_time, .. }: &SliceTemplate, draft: &SliceDraft) -> Op {
     let mut slice = EndpointSlice { endpoints: Some(draft.endpoints.clone()), ..(**draft.slice).clone() };
     slice.ports = slice_ports(ports);
-    slice.metadata.labels = Some(labels(service));
+    slice.metadata.labels = Some(slice_labels(service));
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
-    let op = in_family(Op::update, &slice).unless_repeated(&draft.slice.metadata);
-    failing(op.counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
+    let op = per_family_op(Op::update, &slice).unless_repeated(&draft.slice.metadata);
+    with_event(op.with_samples([SLICE_CHANGES.of(1).with("operation", "update")]), service)
 }
 
 fn delete(service: &Service, slice: &EndpointSlice) -> Op {
-    failing(in_family(Op::delete, slice).counted([SLICE_CHANGES.of(1).with("operation", "delete")]), service)
+    with_event(
+        per_family_op(Op::delete, slice).with_samples([SLICE_CHANGES.of(1).with("operation", "delete")]),
+        service,
+    )
 }
 
 /// Gives each IP family its own sequence of writes. No endpoint moves between families, so a failure in one need not
 /// stop the other.
-pub(crate) fn in_family(write: fn(&EndpointSlice) -> Op, slice: &EndpointSlice) -> Op {
+pub(crate) fn per_family_op(write: fn(&EndpointSlice) -> Op, slice: &EndpointSlice) -> Op {
     Op { sequence: u8::from(slice.address_type == "IPv6"), ..write(slice) }
 }
 
-fn failing(op: Op, service: &Service) -> Op {
-    op.on_failure(failure(service, "{error}"))
+fn with_event(op: Op, service: &Service) -> Op {
+    op.on_failure(failure_event(service, "{error}"))
 }
 
-fn failure(service: &Service, why: &str) -> Event {
+fn failure_event(service: &Service, why: &str) -> Event {
     let message =
         format!("Error updating Endpoint Slices for Service {}/{}: {why}", service.namespace(), service.name());
     warning(&reference(service), "FailedToUpdateEndpointSlices", message)
@@ -427,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_to_a_slice_and_nothing_to_do_twice() {
+    fn endpoints_are_packed_100_per_slice_idempotently() {
         let service = service(json!({}));
         let pods: Vec<Arc<Pod>> = (0..150).map(|index| pod(index, true)).collect();
         let slices = created(&run(&service, &[], &pods));
@@ -586,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn each_family_is_a_strand() {
+    fn each_family_has_its_own_write_sequence() {
         let slices = created(&run(&service(json!({})), &[], &[pod(1, true)]));
         let plan = run(&service(json!({"ipFamilies": ["IPv4", "IPv6"]})), &slices, &[pod(1, false)]);
         assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.sequence, op.is_create()))), [(0, false), (1, true)]);

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Ser
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, count_changes, in_family};
+use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, count_changes, per_family_op};
 use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{MIRROR_ADDED, MIRROR_CHANGES, MIRROR_REMOVED, MIRROR_SKIPPED, MIRROR_UPDATED};
@@ -17,8 +17,8 @@ use crate::plan::{Op, Plan, reference, warning};
 use crate::service_pods::{LAST_CHANGE, canonical};
 
 pub const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
-const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
-const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
+const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
+const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// The maximum number of addresses mirrored from one subset. The rest are skipped.
 pub(crate) const MAX_PER_SUBSET: usize = 1000;
 
@@ -33,23 +33,26 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::default();
     let mut left: Vec<&Arc<EndpointSlice>> = observed.slices.iter().filter(|slice| !slice.deleting()).collect();
     if let Some(endpoints) = observed.endpoints.filter(|endpoints| is_mirrored(endpoints, observed.service)) {
-        let all = slices(endpoints);
-        report(endpoints, observed.slices, &all, &mut plan);
+        let all = desired_slices(endpoints);
+        report_changes(endpoints, observed.slices, &all, &mut plan);
         let is_spare = |slice: &EndpointSlice| !all.iter().any(|wanted| has_same_ports(slice, wanted));
         for wanted in &all {
             let spare = || left.iter().position(|slice| slice.address_type == wanted.address_type && is_spare(slice));
             let found = left.iter().position(|slice| has_same_ports(slice, wanted)).or_else(spare);
             let op = match found.map(|at| left.remove(at)) {
-                None => counted(in_family(Op::create, wanted), "create"),
+                None => with_change_sample(per_family_op(Op::create, wanted), "create"),
                 Some(seen) => match updated(seen, wanted.clone()) {
-                    Some(changed) => counted(in_family(Op::update, &changed).unless_repeated(&seen.metadata), "update"),
+                    Some(changed) => with_change_sample(
+                        per_family_op(Op::update, &changed).unless_repeated(&seen.metadata),
+                        "update",
+                    ),
                     None => continue,
                 },
             };
-            plan.push(failing(op, endpoints));
+            plan.push(with_event(op, endpoints));
         }
     }
-    plan.ops.extend(left.into_iter().map(|slice| counted(in_family(Op::delete, slice), "delete")));
+    plan.ops.extend(left.into_iter().map(|slice| with_change_sample(per_family_op(Op::delete, slice), "delete")));
     plan.ops.sort_by_key(|op| op.sequence);
     plan
 }
@@ -58,7 +61,7 @@ fn has_same_ports(one: &EndpointSlice, other: &EndpointSlice) -> bool {
     one.address_type == other.address_type && one.ports == other.ports
 }
 
-fn report(endpoints: &Endpoints, before: &[Arc<EndpointSlice>], after: &[EndpointSlice], plan: &mut Plan) {
+fn report_changes(endpoints: &Endpoints, before: &[Arc<EndpointSlice>], after: &[EndpointSlice], plan: &mut Plan) {
     let size = |subset: &EndpointSubset| subset.addresses.iter().chain(&subset.not_ready_addresses).flatten().count();
     let skipped = endpoints.subsets.iter().flatten().map(|subset| size(subset).saturating_sub(MAX_PER_SUBSET)).sum();
     let [added, removed, updated] =
@@ -77,25 +80,25 @@ fn report(endpoints: &Endpoints, before: &[Arc<EndpointSlice>], after: &[Endpoin
     }
 }
 
-fn counted(op: Op, operation: &str) -> Op {
-    op.counted([MIRROR_CHANGES.of(1).with("operation", operation)])
+fn with_change_sample(op: Op, operation: &str) -> Op {
+    op.with_samples([MIRROR_CHANGES.of(1).with("operation", operation)])
 }
 
 fn is_mirrored(endpoints: &Endpoints, service: Option<&Service>) -> bool {
-    let unselective = |service: &Service| service.spec.as_ref().is_some_and(|spec| spec.selector.is_none());
+    let has_no_selector = |service: &Service| service.spec.as_ref().is_some_and(|spec| spec.selector.is_none());
     !endpoints.deleting()
-        && endpoints.label(SKIP) != Some("true")
-        && endpoints.annotation(ELECTION).is_none()
-        && service.is_some_and(unselective)
+        && endpoints.label(SKIP_MIRROR_LABEL) != Some("true")
+        && endpoints.annotation(LEADER_ANNOTATION).is_none()
+        && service.is_some_and(has_no_selector)
 }
 
 /// A set of ports, and the endpoints that serve exactly those, by IP.
 type PortGroup = (Vec<EndpointPort>, BTreeMap<String, Endpoint>);
 
 /// Builds one slice per set of ports and IP family, or several if one would be too large.
-fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
+fn desired_slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
     let mut slices = Vec::new();
-    for ((ports, all), family) in port_groups(endpoints).iter().flat_map(|offer| [(offer, "IPv4"), (offer, "IPv6")]) {
+    for ((ports, all), family) in port_groups(endpoints).iter().flat_map(|group| [(group, "IPv4"), (group, "IPv6")]) {
         let of_family = all.iter().filter(|(ip, _)| ip.contains(':') == (family == "IPv6")).map(|(_, it)| it.clone());
         slices.extend(Vec::from_iter(of_family).chunks(MAX_PER_SUBSET).map(|chunk| EndpointSlice {
             metadata: metadata(endpoints),
@@ -177,7 +180,7 @@ fn updated(current: &EndpointSlice, wanted: EndpointSlice) -> Option<EndpointSli
     (changed != *current).then_some(changed)
 }
 
-fn failing(op: Op, endpoints: &Endpoints) -> Op {
+fn with_event(op: Op, endpoints: &Endpoints) -> Op {
     let message = format!(
         "Error updating mirrored Endpoint Slices for Endpoints {}/{}: {{error}}",
         endpoints.namespace(),
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_per_family_and_nothing_to_do_twice() {
+    fn each_family_gets_a_slice_idempotently() {
         let service = service(Value::Null);
         let first = endpoints(json!({}), both());
         let slices = made(&run(&first, &service, &[]));
@@ -252,15 +255,15 @@ mod tests {
         };
         check(json!({}), Value::Null, true);
         check(json!({}), json!({"app": "db"}), false);
-        check(json!({"labels": {SKIP: "true"}}), Value::Null, false);
-        check(json!({"annotations": {ELECTION: "{}"}}), Value::Null, false);
+        check(json!({"labels": {SKIP_MIRROR_LABEL: "true"}}), Value::Null, false);
+        check(json!({"annotations": {LEADER_ANNOTATION: "{}"}}), Value::Null, false);
         let slices = made(&run(&endpoints(json!({}), both()), &service(Value::Null), &[]));
         let orphaned = plan(&Observed { endpoints: None, service: None, slices: &slices });
         assert_eq!(writes(&orphaned).len(), 2);
     }
 
     #[test]
-    fn subsets_of_the_same_ports_are_one_and_labels_stay() {
+    fn subsets_with_the_same_ports_are_merged_and_labels_are_kept() {
         let subset = |ips: [&str; 2]| json!({"addresses": ips.map(|ip| json!({"ip": ip})), "ports": [{"port": 80}]});
         let headless = crate::service_pods::HEADLESS_LABEL;
         let subsets = json!([subset(["10.9.0.1", "10.9.0.2"]), subset(["10.9.0.2", "10.9.0.3"])]);
@@ -281,20 +284,20 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_spelt_as_slices_demand() {
+    fn addresses_are_canonicalized() {
         let written = endpoints(json!({}), json!([{"addresses": [{"ip": "fd00:0::A"}]}]));
-        assert_eq!(slices(&written)[0].endpoints.as_ref().expect("one")[0].addresses, ["fd00::a"]);
+        assert_eq!(desired_slices(&written)[0].endpoints.as_ref().expect("one")[0].addresses, ["fd00::a"]);
     }
 
     #[test]
-    fn what_is_listed_as_both_is_not_ready() {
+    fn an_address_listed_as_ready_and_unready_is_not_ready() {
         let one = json!([{"ip": "10.9.0.1"}]);
-        let all = slices(&endpoints(json!({}), json!([{"addresses": one, "notReadyAddresses": one}])));
+        let all = desired_slices(&endpoints(json!({}), json!([{"addresses": one, "notReadyAddresses": one}])));
         assert_eq!(json!(all[0].endpoints), json!([{"addresses": ["10.9.0.1"], "conditions": {"ready": false}}]));
     }
 
     #[test]
-    fn each_family_is_a_strand() {
+    fn each_family_has_its_own_write_sequence() {
         let (endpoints, service) = (endpoints(json!({}), both()), service(Value::Null));
         let plan = plan(&Observed { endpoints: Some(&endpoints), service: Some(&service), slices: &[] });
         assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.sequence)), [0, 1]);

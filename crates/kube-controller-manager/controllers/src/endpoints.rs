@@ -12,7 +12,7 @@ use crate::plan::{Op, Plan, reference, warning};
 use crate::pods;
 use crate::service_pods::{self, HEADLESS_LABEL, Port};
 
-/// More addresses than this are cut off, with an annotation that says so.
+/// Endpoints are truncated to this many addresses, and then get the over-capacity annotation.
 const MAX_ADDRESSES: usize = 1000;
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
@@ -29,7 +29,7 @@ pub struct Observed<'a> {
 
 /// The ready and unready addresses that serve the same ports, by IP.
 #[derive(Default)]
-struct Group {
+struct AddressGroup {
     ready: BTreeMap<String, EndpointAddress>,
     not_ready: BTreeMap<String, EndpointAddress>,
 }
@@ -46,7 +46,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return plan;
     }
     let (subsets, truncated) = subsets(service, observed.pods);
-    let mut wanted = wanted(service, observed.endpoints, subsets, truncated);
+    let mut wanted = desired_endpoints(service, observed.endpoints, subsets, truncated);
     if observed.endpoints != Some(&wanted) {
         let time = trigger_time(service, observed, &wanted);
         service_pods::set_trigger_time(&mut wanted.metadata, time);
@@ -64,7 +64,7 @@ pub fn plan(observed: &Observed) -> Plan {
 
 /// Whether the Endpoints are left over from a deleted Service. The API server deletes them with it, but tries only
 /// once. Endpoints written after the deletion may belong to a new Service of the same name.
-pub fn is_left_by(endpoints: &Endpoints, deleted: &Service) -> bool {
+pub fn is_leftover_of(endpoints: &Endpoints, deleted: &Service) -> bool {
     let version = |meta: &ObjectMeta| meta.resource_version.as_ref()?.parse::<u64>().ok();
     endpoints.label(MANAGED_BY) != Some(CONTROLLER)
         && !endpoints.deleting()
@@ -77,14 +77,19 @@ fn trigger_time(service: &Service, observed: &Observed, wanted: &Endpoints) -> O
         addresses.filter_map(|address| address.target_ref.as_ref()?.uid.as_deref()).collect()
     }
     let (before, after) = (observed.endpoints.map(ready).unwrap_or_default(), ready(wanted));
-    let turned = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
+    let changed_readiness = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
         let is_listed = after.contains(pod.uid());
         is_listed != before.contains(pod.uid()) && is_listed == pods::is_ready(pod)
     });
-    service_pods::trigger_time(observed.endpoints.is_none().then_some(service), turned)
+    service_pods::trigger_time(observed.endpoints.is_none().then_some(service), changed_readiness)
 }
 
-fn wanted(service: &Service, current: Option<&Endpoints>, subsets: Vec<EndpointSubset>, cut: bool) -> Endpoints {
+fn desired_endpoints(
+    service: &Service,
+    current: Option<&Endpoints>,
+    subsets: Vec<EndpointSubset>,
+    is_truncated: bool,
+) -> Endpoints {
     let mut labels = service.meta().labels.clone().unwrap_or_default();
     labels.insert(MANAGED_BY.into(), CONTROLLER.into());
     if service_pods::is_headless(service) {
@@ -94,7 +99,7 @@ fn wanted(service: &Service, current: Option<&Endpoints>, subsets: Vec<EndpointS
     }
     let mut annotations = current.and_then(|endpoints| endpoints.meta().annotations.clone()).unwrap_or_default();
     annotations.remove(OVER_CAPACITY);
-    if cut {
+    if is_truncated {
         annotations.insert(OVER_CAPACITY.into(), "truncated".into());
     }
     let mut metadata = current.map_or_else(
@@ -115,7 +120,7 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
     let headless_without_ports = service_pods::is_headless(service)
         && service.spec.as_ref().is_none_or(|spec| spec.ports.as_ref().is_none_or(Vec::is_empty));
     // Collect each address with all its ports, so that addresses with the same ports share a subset.
-    let mut offers: BTreeMap<String, (EndpointAddress, bool, BTreeSet<Port>)> = BTreeMap::new();
+    let mut by_address: BTreeMap<String, (EndpointAddress, bool, BTreeSet<Port>)> = BTreeMap::new();
     for pod in pods.iter().filter(|pod| service_pods::has_endpoint(pod, unready_too)) {
         let ports = service_pods::ports(service, pod);
         let Some(address) = address(service, pod).filter(|_| !ports.is_empty() || headless_without_ports) else {
@@ -123,12 +128,12 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
         };
         let ready = unready_too || pods::is_ready(pod);
         let key = format!("{}/{}", address.ip, pod.uid());
-        offers.entry(key).or_insert((address, ready, BTreeSet::new())).2.extend(ports);
+        by_address.entry(key).or_insert((address, ready, BTreeSet::new())).2.extend(ports);
     }
-    let total = offers.len();
-    let mut groups: BTreeMap<BTreeSet<Port>, Group> = BTreeMap::new();
+    let total = by_address.len();
+    let mut groups: BTreeMap<BTreeSet<Port>, AddressGroup> = BTreeMap::new();
     // Ready addresses are kept first when there are too many.
-    let (ready, rest): (Vec<_>, Vec<_>) = offers.into_iter().partition(|(_, (_, ready, _))| *ready);
+    let (ready, rest): (Vec<_>, Vec<_>) = by_address.into_iter().partition(|(_, (_, ready, _))| *ready);
     for (key, (address, ready, ports)) in ready.into_iter().chain(rest).take(MAX_ADDRESSES) {
         let group = groups.entry(ports).or_default();
         if ready { &mut group.ready } else { &mut group.not_ready }.insert(key, address);
@@ -136,7 +141,7 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
     (groups.into_iter().map(|(ports, group)| subset(ports, group)).collect(), total > MAX_ADDRESSES)
 }
 
-fn subset(ports: BTreeSet<Port>, group: Group) -> EndpointSubset {
+fn subset(ports: BTreeSet<Port>, group: AddressGroup) -> EndpointSubset {
     let list = |map: BTreeMap<String, EndpointAddress>| (!map.is_empty()).then(|| map.into_values().collect());
     let ports: Vec<EndpointPort> = ports
         .into_iter()
@@ -154,7 +159,7 @@ fn subset(ports: BTreeSet<Port>, group: Group) -> EndpointSubset {
     }
 }
 
-/// The address of the Service's first IP family.
+/// Returns the pod's address in the Service's primary IP family.
 fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
     let v6 =
         service.spec.as_ref().and_then(|spec| spec.ip_families.as_ref()?.first().cloned()).as_deref() == Some("IPv6");
@@ -187,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_and_unready_stand_apart() {
+    fn ready_and_unready_addresses_are_listed_separately() {
         let service = service();
         let pods = [pod("a", "10.0.0.1", true), pod("b", "10.0.0.2", false)];
         let created = plan(&Observed { service: Some(&service), endpoints: None, pods: &pods });
@@ -231,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn a_service_leaves_only_what_was_written_before_its_end() {
+    fn only_endpoints_older_than_the_service_deletion_are_leftovers() {
         let of = |version: &str| json!({"metadata": {"resourceVersion": version}});
-        assert_eq!(["9", "11"].map(|written| is_left_by(&object(of(written)), &object(of("10")))), [true, false]);
+        assert_eq!(["9", "11"].map(|written| is_leftover_of(&object(of(written)), &object(of("10")))), [true, false]);
     }
 }

@@ -27,8 +27,8 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
         match claim(&name) {
             None => {
                 let op = Op::create(&new_claim(pod, volume, name.clone()))
-                    .or_exists()
-                    .attempted(EPHEMERAL_CLAIMS.of(1), EPHEMERAL_ERRORS.of(1));
+                    .tolerate_exists()
+                    .record_attempt(EPHEMERAL_CLAIMS.of(1), EPHEMERAL_ERRORS.of(1));
                 plan.push(op.on_failure(failed(format!("create PVC {name}: {{error}}"))));
             }
             Some(found) if found.controlled_by(pod.uid()) => {}
@@ -69,7 +69,7 @@ mod tests {
     use crate::testing::{event_lines, line, object};
 
     #[test]
-    fn a_claim_for_each() {
+    fn each_ephemeral_volume_gets_a_pvc() {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"]}});
         let pod: Pod =
             object(json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u"}, "spec": {"containers": [],

@@ -46,14 +46,14 @@ impl Rates {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvictionPermit {
     Now,
-    /// Ask again after this time or, without one, when the zone's health changes.
+    /// Not yet. Retry after this delay or, without one, when the health of the zone changes.
     Later(Option<Duration>),
     /// No node in the cluster is ready, so the fault is probably in the control plane.
     AllNodesUnready,
 }
 
 /// How often a kubelet renews its Lease, by default.
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Limits evictions per zone. Nodes that fail or recover together are noticed one after another, because their
 /// heartbeats are staggered. A node is therefore tainted only after its zone has allowed evictions for a settling time,
@@ -71,17 +71,17 @@ impl EvictionLimiter {
     /// By default, kubelets send five heartbeats per `grace` period. A shorter period does not make heartbeats more
     /// frequent, so the settling time is at least one heartbeat interval.
     pub fn new(grace: Duration) -> Self {
-        Self { settling_time: (grace / 4).max(HEARTBEAT), waiting_since: HashMap::new(), last: HashMap::new() }
+        Self { settling_time: (grace / 4).max(HEARTBEAT_INTERVAL), waiting_since: HashMap::new(), last: HashMap::new() }
     }
 
     /// Forgets a node that no longer waits for eviction.
-    pub fn withdraw(&mut self, node: &str) {
+    pub fn cancel_request(&mut self, node: &str) {
         self.waiting_since.remove(node);
     }
 
-    pub fn take(&mut self, zone: &str, node: &str, rate: f64, now: Timestamp) -> EvictionPermit {
+    pub fn request_permit(&mut self, zone: &str, node: &str, rate: f64, now: Timestamp) -> EvictionPermit {
         if rate <= 0.0 {
-            self.withdraw(node);
+            self.cancel_request(node);
             return EvictionPermit::Later(None);
         }
         let since = *self.waiting_since.entry(node.to_owned()).or_insert(now);
@@ -124,26 +124,30 @@ mod tests {
     fn the_first_eviction_in_a_zone_is_delayed() {
         let mut limiter = EvictionLimiter::new(Duration::from_secs(8));
         let later = |seconds| EvictionPermit::Later(Some(Duration::from_secs(seconds)));
-        assert_eq!(limiter.take("a", "n1", 0.1, at(0)), later(10));
+        assert_eq!(limiter.request_permit("a", "n1", 0.1, at(0)), later(10));
         assert_eq!(
-            limiter.take("a", "n1", 0.0, at(9)),
+            limiter.request_permit("a", "n1", 0.0, at(9)),
             EvictionPermit::Later(None),
             "the zone has turned out unhealthy"
         );
-        assert_eq!(limiter.take("a", "n1", 0.1, at(60)), later(10), "it may be about to come back with the others");
-        assert_eq!(limiter.take("a", "n1", 0.1, at(70)), EvictionPermit::Now);
-        limiter.withdraw("n1");
-        assert_eq!(limiter.take("a", "n1", 0.1, at(900)), later(10));
+        assert_eq!(
+            limiter.request_permit("a", "n1", 0.1, at(60)),
+            later(10),
+            "it may be about to come back with the others"
+        );
+        assert_eq!(limiter.request_permit("a", "n1", 0.1, at(70)), EvictionPermit::Now);
+        limiter.cancel_request("n1");
+        assert_eq!(limiter.request_permit("a", "n1", 0.1, at(900)), later(10));
     }
 
     #[test]
-    fn one_after_the_other() {
+    fn evictions_in_a_zone_are_rate_limited() {
         let mut limiter = EvictionLimiter { settling_time: Duration::ZERO, ..EvictionLimiter::new(Duration::ZERO) };
-        assert_eq!(limiter.take("a", "n1", 0.1, at(0)), EvictionPermit::Now);
-        assert_eq!(limiter.take("a", "n1", 0.1, at(1)), EvictionPermit::Now, "it is its turn still");
-        assert_eq!(limiter.take("a", "n2", 0.1, at(2)), EvictionPermit::Later(Some(Duration::from_secs(9))));
-        assert_eq!(limiter.take("b", "n3", 0.1, at(2)), EvictionPermit::Now);
-        assert_eq!(limiter.take("a", "n2", 0.0, at(20)), EvictionPermit::Later(None));
-        assert_eq!(limiter.take("a", "n2", 0.1, at(20)), EvictionPermit::Now);
+        assert_eq!(limiter.request_permit("a", "n1", 0.1, at(0)), EvictionPermit::Now);
+        assert_eq!(limiter.request_permit("a", "n1", 0.1, at(1)), EvictionPermit::Now, "it is its turn still");
+        assert_eq!(limiter.request_permit("a", "n2", 0.1, at(2)), EvictionPermit::Later(Some(Duration::from_secs(9))));
+        assert_eq!(limiter.request_permit("b", "n3", 0.1, at(2)), EvictionPermit::Now);
+        assert_eq!(limiter.request_permit("a", "n2", 0.0, at(20)), EvictionPermit::Later(None));
+        assert_eq!(limiter.request_permit("a", "n2", 0.1, at(20)), EvictionPermit::Now);
     }
 }

@@ -45,17 +45,17 @@ impl Node {
         }
     }
 
-    fn has(&self, finalizer: &str) -> bool {
+    fn has_finalizer(&self, finalizer: &str) -> bool {
         self.finalizers.iter().any(|name| name == finalizer)
     }
 
     /// Whether the object is in foreground deletion, and so waits for its dependents.
-    fn waits(&self) -> bool {
-        self.deleting && self.has(FOREGROUND)
+    fn is_deleting_dependents(&self) -> bool {
+        self.deleting && self.has_finalizer(FOREGROUND)
     }
 
-    fn orphans(&self) -> bool {
-        self.deleting && self.has(ORPHAN)
+    fn is_orphaning(&self) -> bool {
+        self.deleting && self.has_finalizer(ORPHAN)
     }
 }
 
@@ -94,7 +94,7 @@ impl Graph {
     pub fn observe(&mut self, node: Node) -> Vec<Uid> {
         let uid = node.uid.clone();
         let old = self.node(&uid);
-        let worthwhile = !node.owners.is_empty() || node.waits() || node.orphans();
+        let needs_sync = !node.owners.is_empty() || node.is_deleting_dependents() || node.is_orphaning();
         let new_owners: HashSet<&str> = node.owners.iter().map(|owner| owner.uid.as_str()).collect();
         let dropped: Vec<Uid> = old
             .iter()
@@ -112,8 +112,8 @@ impl Graph {
             self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
         }
         self.nodes.insert(uid.clone(), Box::new(node));
-        affected.retain(|owner| self.node(owner).is_some_and(Node::waits));
-        if worthwhile {
+        affected.retain(|owner| self.node(owner).is_some_and(Node::is_deleting_dependents));
+        if needs_sync {
             affected.push(uid);
         }
         affected
@@ -138,7 +138,7 @@ impl Graph {
     }
 
     fn waiting_owners(&self, owners: &[OwnerReference]) -> Vec<Uid> {
-        let waits = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(Node::waits);
+        let waits = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(Node::is_deleting_dependents);
         owners.iter().filter(waits).map(|owner| owner.uid.clone()).collect()
     }
 
@@ -163,7 +163,7 @@ impl Graph {
             // A cluster-scoped object's reference to a namespaced owner is unresolvable, and never causes a deletion.
             false if dependent.target.namespace.is_none() => OwnerState::Present,
             false => OwnerState::Absent,
-            true if found.waits() => OwnerState::Waiting,
+            true if found.is_deleting_dependents() => OwnerState::Waiting,
             true => OwnerState::Present,
         }
     }
@@ -173,11 +173,11 @@ impl Graph {
     pub fn plan(&self, uid: &str, state: &dyn Fn(&OwnerReference) -> OwnerState) -> (Plan, Vec<Uid>) {
         let mut plan = Plan::default();
         let Some(node) = self.node(uid) else { return (plan, Vec::new()) };
-        if node.orphans() {
+        if node.is_orphaning() {
             self.release_dependents(node, &mut plan);
             return (plan, Vec::new());
         }
-        if node.waits() {
+        if node.is_deleting_dependents() {
             let next = self.await_dependents(node, &mut plan);
             return (plan, next);
         }
@@ -229,14 +229,14 @@ impl Graph {
         let mut version = node.resource_version.clone();
         let policy = if has(OwnerState::Waiting) && self.dependents(&node.uid).next().is_some() {
             // Break ownership cycles, in which two objects would wait for each other forever.
-            if self.dependents(&node.uid).any(Node::waits) {
-                plan.push(unblock(node));
+            if self.dependents(&node.uid).any(Node::is_deleting_dependents) {
+                plan.push(unblock_owners(node));
                 version = None;
             }
             Propagation::Foreground
-        } else if node.has(ORPHAN) {
+        } else if node.has_finalizer(ORPHAN) {
             Propagation::Orphan
-        } else if node.has(FOREGROUND) {
+        } else if node.has_finalizer(FOREGROUND) {
             Propagation::Foreground
         } else {
             Propagation::Background
@@ -257,7 +257,7 @@ fn delete(node: &Node, resource_version: Option<String>, propagation: Propagatio
 
 /// Custom resources do not support strategic merge patches, so lists are replaced whole, with a resourceVersion
 /// precondition.
-fn merge(node: &Node, mut metadata: Value) -> Op {
+fn patch_metadata(node: &Node, mut metadata: Value) -> Op {
     metadata["uid"] = json!(node.uid);
     metadata["resourceVersion"] = json!(node.resource_version);
     let verb = Verb::Patch { patch: json!({"metadata": metadata}), kind: PatchType::Merge, subresource: None };
@@ -266,22 +266,22 @@ fn merge(node: &Node, mut metadata: Value) -> Op {
 
 fn drop_owners(node: &Node, gone: &[&str]) -> Op {
     let left: Vec<&OwnerReference> = node.owners.iter().filter(|owner| !gone.contains(&owner.uid.as_str())).collect();
-    merge(node, json!({"ownerReferences": left}))
+    patch_metadata(node, json!({"ownerReferences": left}))
 }
 
-fn unblock(node: &Node) -> Op {
+fn unblock_owners(node: &Node) -> Op {
     let owners: Vec<OwnerReference> = node
         .owners
         .iter()
         .cloned()
         .map(|owner| OwnerReference { block_owner_deletion: Some(false), ..owner })
         .collect();
-    merge(node, json!({"ownerReferences": owners}))
+    patch_metadata(node, json!({"ownerReferences": owners}))
 }
 
 fn drop_finalizer(node: &Node, finalizer: &str) -> Op {
     let left: Vec<&String> = node.finalizers.iter().filter(|name| *name != finalizer).collect();
-    merge(node, json!({"finalizers": left}))
+    patch_metadata(node, json!({"finalizers": left}))
 }
 
 fn is_in_scope(owner: &Node, dependent: &Node) -> bool {
@@ -363,6 +363,10 @@ mod tests {
         }
         graph.release_dependents(&owner, &mut plan);
         let [a, b, last] = &plan.ops[..] else { panic!("{plan:?}") };
-        assert!([a, b].iter().all(|op| op.is_independent && op.needs.is_empty() && last.needs.contains(&op.target)));
+        assert!(
+            [a, b]
+                .iter()
+                .all(|op| op.is_independent && op.depends_on.is_empty() && last.depends_on.contains(&op.target))
+        );
     }
 }

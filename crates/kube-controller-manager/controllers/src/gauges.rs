@@ -59,25 +59,25 @@ macro_rules! gauges {
     };
 }
 
-const OF_CLAIM: [&str; 3] = ["namespace", "storage_class", "volume_attributes_class"];
-const OF_SET: [&str; 3] = ["pod_management_policy", "statefulset_name", "statefulset_namespace"];
+const PVC_LABELS: [&str; 3] = ["namespace", "storage_class", "volume_attributes_class"];
+const STATEFUL_SET_LABELS: [&str; 3] = ["pod_management_policy", "statefulset_name", "statefulset_namespace"];
 
 gauges! {
-    "node_collector_zone_size" ["zone"], "Number of nodes per zone", |of| nodes(of, |_| true);
+    "node_collector_zone_size" ["zone"], "Number of nodes per zone", |of| nodes_by_zone(of, |_| true);
     "node_collector_unhealthy_nodes_in_zone" ["zone"],
-        "Number of nodes that are not Ready, per zone", |of| nodes(of, |node| !is_ready(node));
-    "node_collector_zone_health" ["zone"], "Percentage of Ready nodes per zone", health;
+        "Number of nodes that are not Ready, per zone", |of| nodes_by_zone(of, |node| !is_ready(node));
+    "node_collector_zone_health" ["zone"], "Percentage of Ready nodes per zone", zone_health;
     "node_ipam_controller_cirdset_max_cidrs" ["clusterCIDR"],
-        "Maximum number of node CIDRs", |of| pools(of, |_, all| all);
+        "Maximum number of node CIDRs", |of| cidr_pools(of, |_, all| all);
     "node_ipam_controller_cidrset_usage_cidrs" ["clusterCIDR"],
-        "Fraction of node CIDRs allocated", |of| pools(of, |taken, all| taken / all);
-    "pv_collector_bound_pv_count" ["storage_class"], "Number of bound PersistentVolumes", |of| volumes(of, true);
-    "pv_collector_unbound_pv_count" ["storage_class"], "Number of unbound PersistentVolumes", |of| volumes(of, false);
-    "pv_collector_total_pv_count" ["plugin_name", "volume_mode"], "Total number of PersistentVolumes", plugins;
-    "pv_collector_bound_pvc_count" OF_CLAIM, "Number of bound PVCs", |of| claims(of, true);
-    "pv_collector_unbound_pvc_count" OF_CLAIM, "Number of unbound PVCs", |of| claims(of, false);
+        "Fraction of node CIDRs allocated", |of| cidr_pools(of, |taken, all| taken / all);
+    "pv_collector_bound_pv_count" ["storage_class"], "Number of bound PersistentVolumes", |of| pv_counts(of, true);
+    "pv_collector_unbound_pv_count" ["storage_class"], "Number of unbound PersistentVolumes", |of| pv_counts(of, false);
+    "pv_collector_total_pv_count" ["plugin_name", "volume_mode"], "Total number of PersistentVolumes", pvs_by_plugin;
+    "pv_collector_bound_pvc_count" PVC_LABELS, "Number of bound PVCs", |of| pvc_counts(of, true);
+    "pv_collector_unbound_pvc_count" PVC_LABELS, "Number of unbound PVCs", |of| pvc_counts(of, false);
     "attachdetach_controller_total_volumes" ["plugin_name", "state"],
-        "Number of desired and actual volume attachments", attachments;
+        "Number of desired and actual volume attachments", attachments_by_state;
     "storage_count_attachable_volumes_in_use" ["node", "volume_plugin"], "Number of attachable volumes in use",
         |of| sum(of.attachments.iter().map(|one| row([&one.spec.node_name, &csi_plugin(&one.spec.attacher)], !one.deleting())));
     "resourceclaim_controller_resource_claims" ["admin_access", "allocated", "source"],
@@ -85,22 +85,22 @@ gauges! {
     "endpoint_slice_controller_num_endpoint_slices" [],
         "Number of managed EndpointSlices", |of| total(slices(of, SLICED).count());
     "endpoint_slice_controller_endpoints_desired" [],
-        "Number of endpoints in managed EndpointSlices", |of| total(slices(of, SLICED).map(size).sum());
+        "Number of endpoints in managed EndpointSlices", |of| total(slices(of, SLICED).map(endpoint_count).sum());
     "endpoint_slice_controller_desired_endpoint_slices" [],
-        "Number of EndpointSlices needed with optimal packing", |of| packed(of, SLICED, of.max_endpoints);
+        "Number of EndpointSlices needed with optimal packing", |of| ideal_slice_count(of, SLICED, of.max_endpoints);
     "endpoint_slice_controller_services_count_by_traffic_distribution" ["traffic_distribution"],
         "Number of Services by spec.trafficDistribution",
         |of| sum(of.services.iter().filter_map(|one| Some(row([one.spec.as_ref()?.traffic_distribution.as_ref()?], 1))));
     "endpoint_slice_mirroring_controller_num_endpoint_slices" [],
         "Number of mirrored EndpointSlices", |of| total(slices(of, MIRRORED).count());
     "endpoint_slice_mirroring_controller_endpoints_desired" [],
-        "Number of endpoints in mirrored EndpointSlices", |of| total(slices(of, MIRRORED).map(size).sum());
+        "Number of endpoints in mirrored EndpointSlices", |of| total(slices(of, MIRRORED).map(endpoint_count).sum());
     "endpoint_slice_mirroring_controller_desired_endpoint_slices" [],
-        "Number of mirrored EndpointSlices needed with optimal packing", |of| packed(of, MIRRORED, MAX_PER_SUBSET);
-    "statefulset_controller_statefulset_max_unavailable" OF_SET,
+        "Number of mirrored EndpointSlices needed with optimal packing", |of| ideal_slice_count(of, MIRRORED, MAX_PER_SUBSET);
+    "statefulset_controller_statefulset_max_unavailable" STATEFUL_SET_LABELS,
         "Maximum number of unavailable pods allowed during a StatefulSet rolling update",
         |of| stateful_sets(of, |spec, _| max_unavailable(spec) as f64);
-    "statefulset_controller_statefulset_unavailable_replicas" OF_SET, "Number of unavailable StatefulSet replicas",
+    "statefulset_controller_statefulset_unavailable_replicas" STATEFUL_SET_LABELS, "Number of unavailable StatefulSet replicas",
         |of| stateful_sets(of, |spec, available| (spec.replicas.unwrap_or(1) - available).max(0).into());
     "horizontal_pod_autoscaler_controller_num_horizontal_pod_autoscalers" [],
         "Number of HorizontalPodAutoscalers", |of| total(of.autoscalers.len());
@@ -126,21 +126,21 @@ fn total(count: usize) -> Rows {
     [row([], count as f64)].into()
 }
 
-fn nodes(of: &Observed, counts: fn(&Node) -> bool) -> Rows {
+fn nodes_by_zone(of: &Observed, counts: fn(&Node) -> bool) -> Rows {
     sum(of.nodes.iter().map(|node| row([&zone_of(node)], counts(node))))
 }
 
-fn health(of: &Observed) -> Rows {
-    let zones = nodes(of, is_ready).into_iter().zip(nodes(of, |_| true).into_values());
+fn zone_health(of: &Observed) -> Rows {
+    let zones = nodes_by_zone(of, is_ready).into_iter().zip(nodes_by_zone(of, |_| true).into_values());
     zones.map(|((zone, ready), all)| (zone, 100.0 * ready / all)).collect()
 }
 
-fn pools(of: &Observed, read: fn(f64, f64) -> f64) -> Rows {
-    let taken = |pool: &Pool| of.nodes.iter().filter(|node| pool.serves(node)).count() as f64;
+fn cidr_pools(of: &Observed, read: fn(f64, f64) -> f64) -> Rows {
+    let taken = |pool: &Pool| of.nodes.iter().filter(|node| pool.has_cidr_of(node)).count() as f64;
     sum(of.pools.iter().map(|pool| row([&pool.cluster.to_string()], read(taken(pool), pool.size().into()))))
 }
 
-fn volumes(of: &Observed, bound: bool) -> Rows {
+fn pv_counts(of: &Observed, bound: bool) -> Rows {
     sum(of.volumes.iter().map(|volume| {
         let class = volume.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -148,18 +148,18 @@ fn volumes(of: &Observed, bound: bool) -> Rows {
     }))
 }
 
-fn plugins(of: &Observed) -> Rows {
+fn pvs_by_plugin(of: &Observed) -> Rows {
     sum(of.volumes.iter().filter_map(|one| Some(row([&plugin(one), one.spec.as_ref()?.volume_mode.as_ref()?], 1))))
 }
 
-fn claims(of: &Observed, bound: bool) -> Rows {
+fn pvc_counts(of: &Observed, bound: bool) -> Rows {
     sum(of.claims.iter().map(|claim| {
         let attributes = claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref());
         row([claim.namespace(), class_of(claim), attributes.unwrap_or_default()], is_bound(claim) == bound)
     }))
 }
 
-fn attachments(of: &Observed) -> Rows {
+fn attachments_by_state(of: &Observed) -> Rows {
     sum(of.attachments.iter().flat_map(|one| {
         let states = [("desired_state_of_world", !one.deleting()), ("actual_state_of_world", is_attached(one))];
         states.map(|(state, holds)| row([&csi_plugin(&one.spec.attacher), state], holds))
@@ -179,16 +179,16 @@ fn slices<'a>(of: &'a Observed, manager: &'a str) -> impl Iterator<Item = &'a En
     of.slices.iter().map(Arc::as_ref).filter(move |slice| slice.label(MANAGED_BY) == Some(manager))
 }
 
-fn size(slice: &EndpointSlice) -> usize {
+fn endpoint_count(slice: &EndpointSlice) -> usize {
     slice.endpoints.as_ref().map_or(0, Vec::len)
 }
 
-fn packed(of: &Observed, manager: &str, most: usize) -> Rows {
+fn ideal_slice_count(of: &Observed, manager: &str, most: usize) -> Rows {
     let mut alike = BTreeMap::<_, usize>::new();
     for slice in slices(of, manager) {
         let ports = Vec::from_iter(slice.ports.iter().flatten().map(|port| (&port.name, port.port)));
         *alike.entry((slice.namespace(), slice.label(SERVICE_NAME), &slice.address_type, ports)).or_default() +=
-            size(slice);
+            endpoint_count(slice);
     }
     total(alike.values().map(|endpoints| endpoints.div_ceil(most).max(1)).sum())
 }

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// The alphabet of generated names: no vowels and no digits that look like one, so that no word appears by chance.
-const SAFE: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+const SAFE_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 const FNV_OFFSET_BASIS: u32 = 0x811c_9dc5;
 
@@ -22,7 +22,7 @@ fn fnv1a(start: u32, bytes: &[u8]) -> u32 {
 }
 
 fn safe_encode(text: &str) -> String {
-    text.bytes().map(|byte| char::from(SAFE[usize::from(byte) % SAFE.len()])).collect()
+    text.bytes().map(|byte| char::from(SAFE_ALPHABET[usize::from(byte) % SAFE_ALPHABET.len()])).collect()
 }
 
 #[cfg(test)]
@@ -35,6 +35,6 @@ mod tests {
         assert_eq!(fnv1a(FNV_OFFSET_BASIS, b"a"), 0xe40c_292c);
         assert_eq!(compute(&"a", None), compute(&"a", Some(0)));
         assert_ne!(compute(&"a", None), compute(&"a", Some(1)));
-        assert!(compute(&"a", None).bytes().all(|byte| SAFE.contains(&byte)));
+        assert!(compute(&"a", None).bytes().all(|byte| SAFE_ALPHABET.contains(&byte)));
     }
 }

@@ -13,7 +13,7 @@ use crate::plan::{Op, PatchType, Plan, Target};
 use crate::service_account_token::ACCOUNT_UID;
 
 /// The ConfigMap in `kube-system` with the date since which the API server has recorded the use of tokens.
-pub const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
+pub const TRACKING_MAP: &str = "kube-apiserver-legacy-service-account-token-tracking";
 /// The label that makes the API server reject a token.
 pub const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";

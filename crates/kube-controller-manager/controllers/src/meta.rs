@@ -9,7 +9,7 @@ pub trait Object: Metadata<Ty = ObjectMeta> {}
 
 impl<K: Metadata<Ty = ObjectMeta>> Object for K {}
 
-/// Read access that treats absent and empty alike, as the API does.
+/// Accessors for object metadata. An absent field reads as empty.
 pub trait Meta {
     fn meta(&self) -> &ObjectMeta;
 
@@ -49,7 +49,7 @@ pub trait Meta {
         self.meta().creation_timestamp.as_ref().map_or(jiff::Timestamp::UNIX_EPOCH, |time| time.0)
     }
 
-    /// The owner that manages this object, at most one.
+    /// Returns the owner reference with `controller: true`.
     fn controller(&self) -> Option<&OwnerReference> {
         self.meta().owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
     }
@@ -65,7 +65,7 @@ impl<K: Metadata<Ty = ObjectMeta>> Meta for K {
     }
 }
 
-/// The owner reference a controller puts on what it creates.
+/// Returns the owner reference that makes `owner` the controller of an object.
 pub fn controller_reference<K: Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::API_VERSION.to_owned(),

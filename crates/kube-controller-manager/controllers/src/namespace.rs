@@ -28,39 +28,40 @@ impl DeletionResult {
     }
 }
 
-/// Also true for a namespace that had no finalizers when it was deleted, because nothing else would remove it.
+/// Whether this controller must finalize a terminating namespace. That includes one that had no finalizers when it was
+/// deleted, because nothing else would remove it.
 pub fn needs_finalizing(namespace: &Namespace) -> bool {
-    namespace.deleting() && (is_held_by_us(namespace) || !is_held_by_others(namespace))
+    namespace.deleting() && (has_kubernetes_finalizer(namespace) || !has_other_finalizers(namespace))
 }
 
-/// Reports the findings in the status. If nothing remains, removes the `kubernetes` finalizer.
-pub fn plan(namespace: &Namespace, findings: &DeletionResult, now: jiff::Timestamp) -> Plan {
+/// Reports the result in the status. If no content remains, removes the `kubernetes` finalizer.
+pub fn plan(namespace: &Namespace, result: &DeletionResult, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let mut copy = namespace.clone();
     let status = copy.status.get_or_insert_default();
     status.phase = Some("Terminating".into());
     let conditions = status.conditions.get_or_insert_default();
-    for (kind, ok, problem) in condition_texts(findings) {
-        set(conditions, kind, ok, problem, now);
+    for (kind, ok, problem) in condition_texts(result) {
+        set_condition(conditions, kind, ok, problem, now);
     }
     // `finalize` writes no status. If other finalizers keep the namespace, update the status first, or it would stay
     // stale.
-    if findings.is_empty() && (copy.status == namespace.status || !is_held_by_others(namespace)) {
+    if result.is_empty() && (copy.status == namespace.status || !has_other_finalizers(namespace)) {
         let spec = copy.spec.get_or_insert_default();
         spec.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
-        plan.push(Op::update_sub(&copy, "finalize"));
-    } else if copy.status != namespace.status && is_held_by_us(namespace) {
+        plan.push(Op::update_subresource(&copy, "finalize"));
+    } else if copy.status != namespace.status && has_kubernetes_finalizer(namespace) {
         // Without a finalizer, a status update would remove the namespace and leave its content behind.
         plan.push(Op::update_status(&copy));
     }
     plan
 }
 
-fn is_held_by_us(namespace: &Namespace) -> bool {
+fn has_kubernetes_finalizer(namespace: &Namespace) -> bool {
     namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten()).any(|name| name == FINALIZER)
 }
 
-fn is_held_by_others(namespace: &Namespace) -> bool {
+fn has_other_finalizers(namespace: &Namespace) -> bool {
     let mut in_spec = namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
     in_spec.any(|name| name != FINALIZER) || namespace.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty())
 }
@@ -68,14 +69,14 @@ fn is_held_by_others(namespace: &Namespace) -> bool {
 type Problem = (&'static str, String);
 
 /// Returns for each condition its type, its reason and message on success, and those of the current problem, if any.
-fn condition_texts(findings: &DeletionResult) -> [(&'static str, (&'static str, &'static str), Option<Problem>); 5] {
-    let remaining = describe(&findings.remaining, |kind, count| format!("{kind} has {count} resource instances"));
-    let held = describe(&findings.finalizers, |name, count| format!("{name} in {count} resource instances"));
+fn condition_texts(result: &DeletionResult) -> [(&'static str, (&'static str, &'static str), Option<Problem>); 5] {
+    let remaining = describe(&result.remaining, |kind, count| format!("{kind} has {count} resource instances"));
+    let held = describe(&result.finalizers, |name, count| format!("{name} in {count} resource instances"));
     [
         (
             "NamespaceDeletionDiscoveryFailure",
             ("ResourcesDiscovered", "All resources successfully discovered"),
-            findings.discovery_error.clone().map(|error| ("DiscoveryFailed", error)),
+            result.discovery_error.clone().map(|error| ("DiscoveryFailed", error)),
         ),
         (
             "NamespaceDeletionGroupVersionParsingFailure",
@@ -85,7 +86,7 @@ fn condition_texts(findings: &DeletionResult) -> [(&'static str, (&'static str, 
         (
             "NamespaceDeletionContentFailure",
             ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
-            findings.delete_error.clone().map(|error| ("ContentDeletionFailed", error)),
+            result.delete_error.clone().map(|error| ("ContentDeletionFailed", error)),
         ),
         (
             "NamespaceContentRemaining",
@@ -102,12 +103,12 @@ fn condition_texts(findings: &DeletionResult) -> [(&'static str, (&'static str, 
     ]
 }
 
-fn describe(counts: &BTreeMap<String, usize>, say: impl Fn(&str, usize) -> String) -> Option<String> {
-    let parts: Vec<String> = counts.iter().map(|(name, count)| say(name, *count)).collect();
+fn describe(counts: &BTreeMap<String, usize>, describe_one: impl Fn(&str, usize) -> String) -> Option<String> {
+    let parts: Vec<String> = counts.iter().map(|(name, count)| describe_one(name, *count)).collect();
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-fn set(
+fn set_condition(
     conditions: &mut Vec<NamespaceCondition>,
     kind: &str,
     ok: (&'static str, &'static str),
@@ -142,12 +143,12 @@ mod tests {
 
     #[test]
     fn remaining_content_is_reported_once_and_an_empty_namespace_is_finalized() {
-        let run = |status: Value, findings: &DeletionResult| {
+        let run = |status: Value, result: &DeletionResult| {
             let namespace = json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER]}, "status": status});
-            plan(&object(namespace), findings, at(0))
+            plan(&object(namespace), result, at(0))
         };
         let failed = Some("no".to_owned());
-        for (findings, reason) in [
+        for (result, reason) in [
             (DeletionResult { discovery_error: failed.clone(), ..DeletionResult::default() }, "DiscoveryFailed"),
             (DeletionResult { delete_error: failed, ..DeletionResult::default() }, "ContentDeletionFailed"),
             (
@@ -159,14 +160,14 @@ mod tests {
                 "SomeFinalizersRemain",
             ),
         ] {
-            let written = status(&run(Value::Null, &findings)).expect("written");
+            let written = status(&run(Value::Null, &result)).expect("written");
             let problems = written["conditions"]
                 .as_array()
                 .into_iter()
                 .flatten()
                 .filter(|condition| condition["status"] == "True");
             assert_eq!(Vec::from_iter(problems.map(|problem| &problem["reason"])), [reason]);
-            assert_eq!(run(written, &findings).ops, []);
+            assert_eq!(run(written, &result).ops, []);
         }
         let last = run(Value::Null, &DeletionResult::default());
         assert_eq!(Vec::from_iter(last.ops.iter().map(line)), ["update namespaces/n/finalize"]);
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn one_without_finalizers_is_not_written_until_it_is_empty() {
+    fn a_namespace_without_finalizers_is_not_written_until_it_is_empty() {
         let mut bare: Namespace = object(json!({"metadata": {"name": "n", "deletionTimestamp": time(at(0))}}));
         assert!(needs_finalizing(&bare));
         let full = DeletionResult { remaining: [("pods.".into(), 2)].into(), ..DeletionResult::default() };

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
 use crate::meta::Meta;
-use crate::metrics::NODE_NETWORKS;
+use crate::metrics::CIDR_ALLOCATIONS;
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference};
 
 /// One cluster CIDR, and the mask size of the node CIDRs in it.
@@ -46,12 +46,12 @@ impl Pool {
         2_u32.saturating_pow(u32::from(self.node_prefix - self.cluster.prefix_len()))
     }
 
-    pub fn serves(&self, node: &Node) -> bool {
-        cidrs(node).iter().any(|share| self.cluster.contains(share))
+    pub fn has_cidr_of(&self, node: &Node) -> bool {
+        cidrs(node).iter().any(|cidr| self.cluster.contains(cidr))
     }
 
     /// Returns the first free node CIDR. `taken` must be sorted.
-    fn free(&self, taken: &[IpNet]) -> Option<IpNet> {
+    fn first_free(&self, taken: &[IpNet]) -> Option<IpNet> {
         let mut ahead = taken.iter().peekable();
         self.cluster.subnets(self.node_prefix).ok()?.find(|net| {
             while ahead.next_if(|other| other.broadcast() < net.network()).is_some() {}
@@ -86,26 +86,26 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
             .chain(reserved.values().flatten().chain(observed.services).copied())
             .collect();
         taken.sort_unstable_by_key(IpNet::network);
-        let shares: Option<Vec<IpNet>> = observed.pools.iter().map(|pool| pool.free(&taken)).collect();
-        let Some(shares) = shares else {
+        let cidrs_for_node: Option<Vec<IpNet>> = observed.pools.iter().map(|pool| pool.first_free(&taken)).collect();
+        let Some(cidrs_for_node) = cidrs_for_node else {
             let message = format!("Node {name} status is now: CIDRNotAvailable");
             plan.events.push(normal(&reference(observed.node), "CIDRNotAvailable", message));
             return plan;
         };
-        reserved.insert(uid.to_owned(), shares);
+        reserved.insert(uid.to_owned(), cidrs_for_node);
     }
-    let shares: Vec<String> = reserved[uid].iter().map(ToString::to_string).collect();
+    let cidrs_for_node: Vec<String> = reserved[uid].iter().map(ToString::to_string).collect();
     let patch = json!({
         "metadata": {"uid": observed.node.meta().uid},
-        "spec": {"podCIDR": shares.first(), "podCIDRs": shares},
+        "spec": {"podCIDR": cidrs_for_node.first(), "podCIDRs": cidrs_for_node},
     });
-    let given = observed.pools.iter().map(|pool| NODE_NETWORKS.of(1).with("clusterCIDR", &pool.cluster.to_string()));
+    let given = observed.pools.iter().map(|pool| CIDR_ALLOCATIONS.of(1).with("clusterCIDR", &pool.cluster.to_string()));
     let failed = normal(
         &reference(observed.node),
         "CIDRAssignmentFailed",
         format!("Node {name} status is now: CIDRAssignmentFailed"),
     );
-    plan.push(Op::patch(Target::of(observed.node), PatchType::Strategic, patch).counted(given).on_failure(failed));
+    plan.push(Op::patch(Target::of(observed.node), PatchType::Strategic, patch).with_samples(given).on_failure(failed));
     plan
 }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_again_has_no_claim_to_its_old_share() {
+    fn a_recreated_node_does_not_keep_its_reserved_cidr() {
         let (mut reserved, mut again) = (Reserved::new(), node("a", None));
         check(&[again.clone()], &mut reserved, Some("10.244.0.0/24"));
         Arc::make_mut(&mut again).metadata.uid = Some("another".into());
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_free_share_is_given_once() {
+    fn the_first_free_cidr_is_allocated_once() {
         let mut reserved = Reserved::new();
         let taken = node("b", Some("10.244.0.0/24"));
         check(&[node("a", None), taken.clone()], &mut reserved, Some("10.244.1.0/24"));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ipv6_can_have_too_many_shares() {
+    fn only_ipv6_limits_the_number_of_node_cidrs() {
         let size = |net: &str| Pool::new(net.parse().expect("a network"), 26).ok().map(|pool| pool.size());
         assert_eq!(["10.0.0.0/8", "fd00::/8"].map(size), [Some(1 << 18), None]);
     }

@@ -52,8 +52,8 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Records that the Lease's `renewTime` changed at `seen`, when no plan was made.
-    pub fn note_renewal(&mut self, renew_time: Timestamp, seen: Timestamp) {
+    /// Records a Lease renewal that was observed at `seen` and did not cause a sync.
+    pub fn record_renewal(&mut self, renew_time: Timestamp, seen: Timestamp) {
         (self.timestamps.1, self.seen) = (Some(renew_time), seen);
     }
 }
@@ -77,9 +77,9 @@ pub fn plan(
     now: Timestamp,
 ) -> Plan {
     let mut plan = Plan::default();
-    let beat = record_heartbeat(observed, heartbeat, &mut plan, now);
+    let last_heartbeat = record_heartbeat(observed, heartbeat, &mut plan, now);
     let mut node = observed.node.clone();
-    let deadline = beat.checked_add(config.grace_of(&node)).unwrap_or(Timestamp::MAX);
+    let deadline = last_heartbeat.checked_add(config.grace_of(&node)).unwrap_or(Timestamp::MAX);
     if deadline > now {
         plan.requeue_at(deadline, now);
     } else if is_confirmed {
@@ -132,12 +132,12 @@ fn record_heartbeat(
     }
 }
 
-fn find<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
+fn find_condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     node.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind)
 }
 
 pub fn ready_condition(node: &Node) -> Option<&NodeCondition> {
-    find(node, "Ready")
+    find_condition(node, "Ready")
 }
 
 pub fn is_ready(node: &Node) -> bool {
@@ -147,7 +147,7 @@ pub fn is_ready(node: &Node) -> bool {
 /// Returns the index keys under which a node is counted for zone health, or none if it has the `exclude-disruption`
 /// label.
 pub fn health_keys(node: &Node) -> Vec<String> {
-    let state = if is_ready(node) { "ready" } else { "silent" };
+    let state = if is_ready(node) { "ready" } else { "unready" };
     node.label(EXCLUDE_DISRUPTION)
         .map_or_else(|| vec![state.into(), format!("{state} {}", zone_of(node))], |_| Vec::new())
 }
@@ -156,7 +156,7 @@ pub fn health_keys(node: &Node) -> Vec<String> {
 /// in the cluster is ready.
 pub fn zone_counts(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
     (count("ready") > 0)
-        .then(|| Zone { ready: count(&format!("ready {zone}")), not_ready: count(&format!("silent {zone}")) })
+        .then(|| Zone { ready: count(&format!("ready {zone}")), not_ready: count(&format!("unready {zone}")) })
 }
 
 /// Whether the node waits for its NoExecute taint. A node that has never reported gets none, and must not use up the
@@ -220,7 +220,7 @@ fn wanted_taints(node: &Node, no_execute: bool) -> Vec<(&'static str, &'static s
         ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
     ];
     for (kind, status, key) in problems {
-        if find(node, kind).is_some_and(|condition| condition.status == status) {
+        if find_condition(node, kind).is_some_and(|condition| condition.status == status) {
             taints.push((key, "NoSchedule"));
             if kind == "Ready" && no_execute {
                 taints.push((key, "NoExecute"));
@@ -233,7 +233,7 @@ fn wanted_taints(node: &Node, no_execute: bool) -> Vec<(&'static str, &'static s
     taints
 }
 
-fn is_ours(taint: &Taint) -> bool {
+fn is_managed_taint(taint: &Taint) -> bool {
     let by_condition = ["memory-pressure", "disk-pressure", "pid-pressure", "network-unavailable", "unschedulable"];
     let suffix = taint.key.strip_prefix("node.kubernetes.io/").unwrap_or_default();
     match taint.effect.as_str() {
@@ -256,7 +256,8 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
         observed.node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).cloned().collect();
     let matches = |taint: &Taint, (key, effect): (&str, &str)| taint.key == key && taint.effect == effect;
     // A kubelet that never reported keeps the taints it registered with.
-    let stays = |taint: &Taint| !is_ours(taint) || (ready_condition(node).is_none() && taint.key != UNSCHEDULABLE);
+    let stays =
+        |taint: &Taint| !is_managed_taint(taint) || (ready_condition(node).is_none() && taint.key != UNSCHEDULABLE);
     let mut taints: Vec<Taint> = current
         .iter()
         .filter(|taint| stays(taint) || wanted.iter().any(|wanted| matches(taint, *wanted)))
@@ -269,15 +270,15 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
         }
     }
     if taints != current {
-        let is_new = !is_tainted && taints.iter().any(|taint| is_ours(taint) && taint.effect == "NoExecute");
+        let is_new = !is_tainted && taints.iter().any(|taint| is_managed_taint(taint) && taint.effect == "NoExecute");
         let eviction = is_new.then(|| NODE_EVICTIONS.of(1).with("zone", &zone_of(node)));
         let taints = if taints.is_empty() { Value::Null } else { json!(taints) };
-        // The list is replaced as a whole, so it must be the one that was read.
+        // The patch replaces the whole list of taints, so it has a resourceVersion precondition.
         let patch = json!({
             "metadata": {"uid": node.meta().uid, "resourceVersion": node.meta().resource_version},
             "spec": {"taints": taints},
         });
-        plan.push(Op::patch(Target::of(node), PatchType::Merge, patch).or_denied().counted(eviction));
+        plan.push(Op::patch(Target::of(node), PatchType::Merge, patch).tolerate_denial().with_samples(eviction));
     }
 }
 
@@ -351,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_stay_until_it_is_the_nodes_turn() {
+    fn the_no_execute_taint_waits_for_the_eviction_permit() {
         let taint = |key: &str, effect: &str| json!({"key": key, "effect": effect});
         let (both, one) = (
             json!([taint(NOT_READY, "NoSchedule"), taint(NOT_READY, "NoExecute")]),
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_a_finalizer_holds_is_watched_over_still() {
+    fn a_terminating_node_is_still_monitored() {
         let mut node = node("True", json!([]));
         node.metadata.deletion_timestamp = Some(time(at(1)));
         check(&node, 950, EvictionPermit::Now, &["update nodes/n/status", "patch pods/p/status"]);
@@ -398,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_never_reported_takes_no_turn() {
+    fn a_node_that_never_reported_uses_no_eviction_permit() {
         assert!(needs_eviction_permit(&node("Unknown", json!([]))));
         assert!(!needs_eviction_permit(&Node::default()));
     }

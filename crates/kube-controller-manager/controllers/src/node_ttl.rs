@@ -12,17 +12,17 @@ use crate::plan::{Op, PatchType, Plan, Target};
 pub const ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
 
 /// Cluster sizes and their TTLs. The ranges overlap, so that a cluster near a boundary does not switch back and forth.
-const STEPS: [(RangeInclusive<usize>, &str); 5] =
+const TTL_BY_CLUSTER_SIZE: [(RangeInclusive<usize>, &str); 5] =
     [(0..=100, "0"), (90..=500, "15"), (450..=1000, "30"), (900..=2000, "60"), (1800..=usize::MAX, "300")];
 
 /// Returns the one or two TTLs that suit a cluster of this size.
-pub fn suitable(nodes: usize) -> Vec<&'static str> {
-    STEPS.into_iter().filter(|(sizes, _)| sizes.contains(&nodes)).map(|(_, ttl)| ttl).collect()
+pub fn suitable_ttls(nodes: usize) -> Vec<&'static str> {
+    TTL_BY_CLUSTER_SIZE.into_iter().filter(|(sizes, _)| sizes.contains(&nodes)).map(|(_, ttl)| ttl).collect()
 }
 
 /// Annotates `node` unless its TTL already suits a cluster of `nodes` nodes.
 pub fn plan(node: &Node, nodes: usize) -> Plan {
-    let (mut plan, suitable) = (Plan::default(), suitable(nodes));
+    let (mut plan, suitable) = (Plan::default(), suitable_ttls(nodes));
     if node.annotation(ANNOTATION).is_none_or(|ttl| !suitable.contains(&ttl)) {
         let patch = json!({"metadata": {"uid": node.uid(), "annotations": {ANNOTATION: suitable[0]}}});
         plan.push(Op::patch(Target::of(node), PatchType::Merge, patch));

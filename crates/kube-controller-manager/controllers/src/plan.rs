@@ -90,7 +90,7 @@ pub enum PatchType {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verb {
     Create(Value),
-    /// PUT; the object carries the `resourceVersion` it was planned from.
+    /// A PUT. The object has the `resourceVersion` that the plan was based on.
     Update {
         object: Value,
         subresource: Option<&'static str>,
@@ -131,7 +131,7 @@ impl Guard {
     }
 
     /// Requires that no cluster-scoped object of this name exists.
-    pub fn no<K: Resource>(name: &str) -> Self {
+    pub fn absent<K: Resource>(name: &str) -> Self {
         Self::Absent { target: Target::named::<K>(None, name), uid: String::new() }
     }
 }
@@ -167,21 +167,21 @@ pub struct Op {
     /// Recorded instead of `samples` if the write fails.
     pub failure_samples: Vec<Sample>,
     pub guard: Option<Guard>,
-    /// A create that finds the object already there counts as done.
+    /// Whether a create counts as successful if the object already exists.
     pub exists_is_ok: bool,
     /// A conflict does not stop the rest of the plan.
-    pub stale_is_ok: bool,
+    pub conflict_is_ok: bool,
     /// If the write is rejected, only the plan's other writes to the same object are skipped.
     pub is_independent: bool,
     /// Like `is_independent`, but only for a denial by admission or authorization, or a 500. A conflict still shows
     /// that the plan is out of date.
     pub denied_is_ok: bool,
     /// The write is also skipped if a write to one of these objects was rejected.
-    pub needs: Vec<Target>,
+    pub depends_on: Vec<Target>,
     /// Consecutive writes with the same number are executed like a separate plan: a failure stops only them.
     pub sequence: u8,
     /// A hash of the update, which must not be sent twice in a row: see [`Op::unless_repeated`].
-    pub intent: Option<u64>,
+    pub update_hash: Option<u64>,
 }
 
 impl Op {
@@ -194,12 +194,12 @@ impl Op {
             failure_samples: Vec::new(),
             guard: None,
             exists_is_ok: false,
-            stale_is_ok: false,
+            conflict_is_ok: false,
             is_independent: false,
             denied_is_ok: false,
-            needs: Vec::new(),
+            depends_on: Vec::new(),
             sequence: 0,
-            intent: None,
+            update_hash: None,
         }
     }
 
@@ -212,10 +212,10 @@ impl Op {
     }
 
     pub fn update_status<K: Object + Serialize>(object: &K) -> Self {
-        Self::update_sub(object, "status")
+        Self::update_subresource(object, "status")
     }
 
-    pub fn update_sub<K: Object + Serialize>(object: &K, sub: &'static str) -> Self {
+    pub fn update_subresource<K: Object + Serialize>(object: &K, sub: &'static str) -> Self {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: Some(sub) })
     }
 
@@ -258,7 +258,7 @@ impl Op {
             seen.annotations.as_ref().and_then(|old| old.get(*key)).is_none_or(|old| *value != old)
         };
         new.as_object().into_iter().flatten().filter(is_set).for_each(|set| set.hash(&mut hasher));
-        self.intent = Some(hasher.finish());
+        self.update_hash = Some(hasher.finish());
         self
     }
 
@@ -269,7 +269,7 @@ impl Op {
         self
     }
 
-    pub fn grace(mut self, seconds: i64) -> Self {
+    pub fn grace_period(mut self, seconds: i64) -> Self {
         if let Verb::Delete { grace_period_seconds, .. } = &mut self.verb {
             *grace_period_seconds = Some(seconds);
         }
@@ -286,19 +286,19 @@ impl Op {
         self
     }
 
-    pub fn counted(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+    pub fn with_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
         self.samples.extend(samples);
         self
     }
 
-    pub fn else_counted(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+    pub fn with_failure_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
         self.failure_samples.extend(samples);
         self
     }
 
     /// Records `attempt` in any case, and `failure` if the write fails.
-    pub fn attempted(self, attempt: Sample, failure: Sample) -> Self {
-        self.counted([attempt.clone()]).else_counted([attempt, failure])
+    pub fn record_attempt(self, attempt: Sample, failure: Sample) -> Self {
+        self.with_samples([attempt.clone()]).with_failure_samples([attempt, failure])
     }
 
     pub fn guarded(mut self, guard: Guard) -> Self {
@@ -306,7 +306,7 @@ impl Op {
         self
     }
 
-    pub fn or_exists(mut self) -> Self {
+    pub fn tolerate_exists(mut self) -> Self {
         self.exists_is_ok = true;
         self
     }
@@ -317,17 +317,17 @@ impl Op {
     }
 
     pub fn after(mut self, others: impl IntoIterator<Item = Target>) -> Self {
-        self.needs.extend(others);
+        self.depends_on.extend(others);
         self
     }
 
-    pub fn or_denied(mut self) -> Self {
+    pub fn tolerate_denial(mut self) -> Self {
         self.denied_is_ok = true;
         self
     }
 
-    pub fn or_stale(mut self) -> Self {
-        self.stale_is_ok = true;
+    pub fn tolerate_conflict(mut self) -> Self {
+        self.conflict_is_ok = true;
         self
     }
 
@@ -396,7 +396,7 @@ impl Plan {
     }
 
     /// Marks every write as independent, for a plan about unrelated objects.
-    pub fn each_independent(self) -> Self {
+    pub fn all_independent(self) -> Self {
         Self { ops: self.ops.into_iter().map(Op::independent).collect(), ..self }
     }
 

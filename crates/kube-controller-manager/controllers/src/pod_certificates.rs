@@ -29,7 +29,7 @@ pub fn publish(pem: &str, bundles: &[Arc<ClusterTrustBundle>]) -> Plan {
         wanted.metadata.name = Some(name.clone());
         wanted.spec.signer_name = Some(SERVING_SIGNER.to_owned());
         pem.clone_into(&mut wanted.spec.trust_bundle);
-        plan.push(if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).or_exists() });
+        plan.push(if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).tolerate_exists() });
     }
     let obsolete = of_signer().filter(|bundle| bundle.name() != name && !bundle.deleting());
     plan.ops.extend(obsolete.map(|bundle| Op::delete(&**bundle)));

@@ -21,8 +21,8 @@ pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     pub node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
     /// Whether a node has been missing for [`QUARANTINE`].
-    pub long_gone: &'a dyn Fn(&str) -> bool,
-    /// Finished pods to keep; none are deleted when it is not positive.
+    pub is_quarantine_over: &'a dyn Fn(&str) -> bool,
+    /// How many finished pods to keep. If it is not positive, all are kept.
     pub terminated_threshold: i32,
 }
 
@@ -33,23 +33,26 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         let node = pods::node_name(pod);
         if node.is_empty() {
             if pod.deleting() {
-                plan.ops.extend(evict(pod, "unscheduled", None, now));
+                plan.ops.extend(collect_pod(pod, "unscheduled", None, now));
             }
             continue;
         }
         match (observed.node)(node) {
-            None if (observed.long_gone)(node) => {
+            None if (observed.is_quarantine_over)(node) => {
                 let message = "PodGC: node no longer exists";
-                plan.ops
-                    .extend(evict(pod, "orphaned", Some(message), now).map(|op| op.guarded(Guard::no::<Node>(node))));
+                plan.ops.extend(
+                    collect_pod(pod, "orphaned", Some(message), now).map(|op| op.guarded(Guard::absent::<Node>(node))),
+                );
             }
             Some(node) if pod.deleting() && is_out_of_service(&node) => {
-                plan.ops.extend(evict(pod, "out-of-service", None, now).map(|op| op.guarded(Guard::unchanged(&*node))));
+                plan.ops.extend(
+                    collect_pod(pod, "out-of-service", None, now).map(|op| op.guarded(Guard::unchanged(&*node))),
+                );
             }
             _ => {}
         }
     }
-    plan.each_independent()
+    plan.all_independent()
 }
 
 fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
@@ -60,7 +63,7 @@ fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
     let is_evicted = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.reason.as_deref() == Some("Evicted"));
     finished.sort_by_key(|pod| (!is_evicted(pod), pod.created(), pod.name().to_owned()));
     for pod in finished.into_iter().take(surplus) {
-        plan.ops.extend(evict(pod, "terminated", None, now));
+        plan.ops.extend(collect_pod(pod, "terminated", None, now));
     }
 }
 
@@ -69,20 +72,21 @@ pub fn is_out_of_service(node: &Node) -> bool {
     !is_ready(node) && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp) -> impl Iterator<Item = Op> {
-    (!pods::is_terminal(pod)).then(|| fail(pod, message, now)).into_iter().chain([force(pod, reason)])
+fn collect_pod(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp) -> impl Iterator<Item = Op> {
+    (!pods::is_terminal(pod)).then(|| mark_failed(pod, message, now)).into_iter().chain([force_delete(pod, reason)])
 }
 
-fn force(pod: &Pod, reason: &str) -> Op {
+fn force_delete(pod: &Pod, reason: &str) -> Op {
     let [attempt, failure] = [&FORCED_DELETIONS, &FORCED_DELETION_ERRORS]
         .map(|metric| metric.of(1).with("namespace", pod.namespace()).with("reason", reason));
-    // After a restore, a pod that is cached as finished can be running. For other pods, `fail` checks the version.
+    // After a restore, a pod that is cached as finished can be running, so its deletion has a resourceVersion
+    // precondition. For other pods, `mark_failed` has it.
     let delete = if pods::is_terminal(pod) { Op::delete_unchanged(pod) } else { Op::delete(pod) };
-    delete.grace(0).attempted(attempt, failure)
+    delete.grace_period(0).record_attempt(attempt, failure)
 }
 
 /// Marks an unfinished pod as failed before its deletion, so that its controller counts a failure.
-fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp) -> Op {
+fn mark_failed(pod: &Pod, message: Option<&str>, now: jiff::Timestamp) -> Op {
     // The resourceVersion precondition protects a pod that has succeeded since it was cached.
     let metadata = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
     let status = json!({"phase": "Failed", "observedGeneration": pod.metadata.generation});
@@ -120,8 +124,12 @@ mod tests {
                 "spec": {"containers": [], "nodeName": on}, "status": {"phase": phase}})
             };
             let pods = Vec::from_iter((0..count).map(|n| Arc::new(object(pod(n)))));
-            let observed =
-                Observed { pods: &pods, node: &node, long_gone: &|name| name == "gone", terminated_threshold: 1 };
+            let observed = Observed {
+                pods: &pods,
+                node: &node,
+                is_quarantine_over: &|name| name == "gone",
+                terminated_threshold: 1,
+            };
             assert_eq!(Vec::from_iter(plan(&observed, at(0)).ops.iter().map(line)), expected, "on {on}");
         };
         let evicted = ["patch pods/p0/status", "delete pods/p0"];
@@ -140,13 +148,14 @@ mod tests {
     fn evicted_pods_go_before_others_that_have_finished() {
         let pod = |name: &str, reason: &str| json!({"metadata": {"name": name}, "status": {"phase": "Failed", "reason": reason}});
         let pods: [Arc<Pod>; 2] = [pod("a", ""), pod("b", "Evicted")].map(|pod| Arc::new(object(pod)));
-        let observed = Observed { pods: &pods, node: &|_| None, long_gone: &|_| false, terminated_threshold: 1 };
+        let observed =
+            Observed { pods: &pods, node: &|_| None, is_quarantine_over: &|_| false, terminated_threshold: 1 };
         assert_eq!(crate::testing::writes(&plan(&observed, at(0))), ["delete pods/b"]);
     }
 
     #[test]
     fn a_failure_names_the_generation() {
-        let op = fail(&object(json!({"metadata": {"name": "p", "generation": 2}})), None, at(0));
+        let op = mark_failed(&object(json!({"metadata": {"name": "p", "generation": 2}})), None, at(0));
         let crate::plan::Verb::Patch { patch, .. } = &op.verb else { panic!("no patch: {op:?}") };
         assert_eq!(patch["status"]["observedGeneration"], 2);
     }
@@ -154,7 +163,7 @@ mod tests {
     #[test]
     fn a_finished_pod_is_deleted_only_as_it_was_seen() {
         let pod = object(json!({"metadata": {"uid": "u", "resourceVersion": "7"}, "status": {"phase": "Failed"}}));
-        let verb = force(&pod, "terminated").verb;
+        let verb = force_delete(&pod, "terminated").verb;
         assert!(matches!(verb, crate::plan::Verb::Delete { uid: Some(_), resource_version: Some(_), .. }), "{verb:?}");
     }
 }

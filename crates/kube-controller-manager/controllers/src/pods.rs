@@ -194,7 +194,7 @@ fn deletion_cost(pod: &Pod) -> i32 {
     pod.annotation(DELETION_COST).and_then(|cost| cost.parse().ok()).unwrap_or_default()
 }
 
-/// Ages on a logarithmic scale, so that scaling down does not always hit the very newest pod.
+/// Returns an age on a logarithmic scale, so that a scale-down does not always delete the newest pod.
 fn age_bucket(since: Option<jiff::Timestamp>, now: jiff::Timestamp) -> i64 {
     let Some(since) = since else { return -1 };
     let seconds = now.duration_since(since).as_secs_f64().max(0.0);

@@ -18,13 +18,13 @@ use crate::pods;
 const GRACE: SignedDuration = SignedDuration::from_secs(2);
 
 pub fn claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
-    let used = || pods.iter().any(|pod| holds(pod, claim));
-    held(claim, "kubernetes.io/pvc-protection", used, now)
+    let used = || pods.iter().any(|pod| uses_pvc(pod, claim));
+    sync_finalizer(claim, "kubernetes.io/pvc-protection", used, now)
 }
 
 pub fn volume(volume: &PersistentVolume, now: Timestamp) -> Plan {
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-    held(volume, "kubernetes.io/pv-protection", || phase == Some("Bound"), now)
+    sync_finalizer(volume, "kubernetes.io/pv-protection", || phase == Some("Bound"), now)
 }
 
 pub fn attributes_class(
@@ -38,20 +38,20 @@ pub fn attributes_class(
         volumes.iter().any(|volume| class_of_volume(volume) == name)
             || claims.iter().any(|claim| classes_of_claim(claim).contains(&name))
     };
-    held(class, "kubernetes.io/vac-protection", used, now)
+    sync_finalizer(class, "kubernetes.io/vac-protection", used, now)
 }
 
 /// Pods that have succeeded or failed no longer use their PodGroup.
 pub fn pod_group(group: &PodGroup, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
     let used = || pods.iter().any(|pod| group_of(pod) == Some(group.name()) && !pods::is_terminal(pod));
-    held(group, "scheduling.k8s.io/podgroup-protection", used, now)
+    sync_finalizer(group, "scheduling.k8s.io/podgroup-protection", used, now)
 }
 
 pub fn group_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.scheduling_group.as_ref()?.pod_group_name.as_deref()
 }
 
-fn held<K: Object + Clone + Serialize>(
+fn sync_finalizer<K: Object + Clone + Serialize>(
     object: &K,
     finalizer: &str,
     used: impl FnOnce() -> bool,
@@ -78,7 +78,7 @@ pub fn claims(pod: &Pod) -> impl Iterator<Item = String> {
     pods::volumes(pod).filter_map(|volume| claim_of(pod, volume))
 }
 
-pub fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+pub fn uses_pvc(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     // An unscheduled pod does not count, because the kubelet starts no pod with a terminating PVC.
     if pods::node_name(pod).is_empty() {
         return false;
@@ -87,8 +87,8 @@ pub fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let ended = pod.deleting() && pod.meta().deletion_grace_period_seconds == Some(0);
     // An ephemeral PVC left by an earlier pod of the same name must be deleted before this pod can get its own.
     let is_own = claim.controlled_by(pod.uid());
-    let mut held = pods::volumes(pod).filter(|volume| volume.ephemeral.is_none() || (is_own && !ended));
-    held.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
+    let mut volumes = pods::volumes(pod).filter(|volume| volume.ephemeral.is_none() || (is_own && !ended));
+    volumes.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
 }
 
 fn class_of_volume(volume: &PersistentVolume) -> Option<&str> {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_held_from_the_start_until_its_pod_has_gone() {
+    fn a_pvc_is_protected_until_its_pod_is_gone() {
         let new: PersistentVolumeClaim = object(json!({"metadata": {"name": "x"}}));
         check(&claim(&new, &[], at(0)), &["update persistentvolumeclaims/x"]);
         let claim = |pods: &[Arc<Pod>], now: i64| {
@@ -147,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_lets_go_of_its_own_claim_when_it_has_ended() {
+    fn an_ephemeral_pvc_is_released_when_its_pod_has_shut_down() {
         let volume = json!({"name": "v", "ephemeral": {}});
         let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u", "controller": true});
         let own: PersistentVolumeClaim = object(json!({"metadata": {"name": "p-v", "ownerReferences": [owner]}}));
         let check = |metadata: Value, expected: bool| {
             let pod = pod("node", volume.clone(), metadata);
-            assert_eq!((holds(&pod, &own), claims(&pod).collect::<Vec<_>>()), (expected, vec!["p-v".to_owned()]));
+            assert_eq!((uses_pvc(&pod, &own), claims(&pod).collect::<Vec<_>>()), (expected, vec!["p-v".to_owned()]));
         };
         check(json!({"uid": "u"}), true);
         check(json!({"uid": "namesake"}), false);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_held_while_it_is_bound() {
+    fn a_bound_pv_is_protected() {
         let volume = |phase: &str| {
             let metadata = going("kubernetes.io/pv-protection");
             super::volume(&object(json!({"metadata": metadata, "status": {"phase": phase}})), at(9))

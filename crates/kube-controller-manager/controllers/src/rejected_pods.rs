@@ -18,7 +18,7 @@ const MESSAGE_PREFIX: &str = "Pod was rejected";
 const MAX_DOUBLINGS: usize = 6;
 /// Older rejections do not lengthen the delay.
 const WINDOW_SECONDS: i64 = 600;
-/// A StatefulSet deletes each rejected pod, so it has no history to count.
+/// The fixed delay for StatefulSets, which delete each rejected pod and so have no rejections to count.
 const STATEFUL_SET_DELAY_SECONDS: i64 = 5;
 
 fn is_rejected(pod: &Pod) -> bool {

@@ -9,7 +9,7 @@ use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
 use crate::pods::await_availability;
-use crate::replicas::{Counts, Set, claimable};
+use crate::replicas::{Counts, ReplicaSpec, claimable};
 use crate::selector;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -27,7 +27,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (set, spec) = (observed.set, &observed.set.spec);
     let empty = Default::default();
-    let replicas = Set {
+    let replicas = ReplicaSpec {
         owner: set,
         replicas: spec.replicas.unwrap_or(1),
         min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
@@ -35,16 +35,20 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     };
     let claimed = claim(set, &claimable(observed.pods), |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(claimed.ops);
-    let counts = replicas.count(&claimed.mine, now);
+    let counts = replicas.count(&claimed.owned, now);
     let status = status(set, &counts, observed.failure, now);
     if set.status.as_ref() != Some(&status) {
-        plan.push(Op::update_status(&ReplicaSet { status: Some(status), ..set.clone() }).or_stale().or_denied());
+        plan.push(
+            Op::update_status(&ReplicaSet { status: Some(status), ..set.clone() })
+                .tolerate_conflict()
+                .tolerate_denial(),
+        );
     }
     if !set.deleting() {
-        if !replicas.backs_off(observed.pods, &claimed.mine, now, &mut plan) {
-            replicas.scale(&claimed.mine, observed.related, now, &mut plan);
+        if !replicas.backs_off(observed.pods, &claimed.owned, now, &mut plan) {
+            replicas.scale(&claimed.owned, observed.related, now, &mut plan);
         }
-        await_availability(&claimed.mine, replicas.min_ready_seconds, now, &mut plan);
+        await_availability(&claimed.owned, replicas.min_ready_seconds, now, &mut plan);
     }
     plan
 }
@@ -131,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_useful_go_first() {
+    fn pods_are_deleted_in_ranking_order() {
         let good = pod("good", "Running", true);
         let unready = pod("unready", "Running", false);
         let pending = pod("pending", "Pending", false);
@@ -190,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_is_not_adopted() {
+    fn finished_pods_are_not_adopted() {
         check(0, &[edited(&pod("ended", "Succeeded", false), |pod| pod.metadata.owner_references = None)], &[]);
     }
 

@@ -26,14 +26,14 @@ pub struct Counts {
 }
 
 /// The common fields of a ReplicaSet and a ReplicationController.
-pub struct Set<'a, O> {
+pub struct ReplicaSpec<'a, O> {
     pub owner: &'a O,
     pub replicas: i32,
     pub min_ready_seconds: i32,
     pub template: &'a PodTemplateSpec,
 }
 
-impl<O: Object + Serialize> Set<'_, O> {
+impl<O: Object + Serialize> ReplicaSpec<'_, O> {
     pub fn count(&self, pods: &[Arc<Pod>], now: jiff::Timestamp) -> Counts {
         let empty = Labels::new();
         let wanted = self.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref()).unwrap_or(&empty);
@@ -52,8 +52,8 @@ impl<O: Object + Serialize> Set<'_, O> {
 
     /// Creates missing pods or deletes surplus ones. `related` are the pods of all sets with the same owner: pods on
     /// nodes with many of them are deleted first.
-    pub fn scale(&self, mine: &[Arc<Pod>], related: &[Arc<Pod>], now: jiff::Timestamp, plan: &mut Plan) {
-        let active: Vec<&Arc<Pod>> = mine.iter().filter(|pod| pods::is_active(pod)).collect();
+    pub fn scale(&self, owned: &[Arc<Pod>], related: &[Arc<Pod>], now: jiff::Timestamp, plan: &mut Plan) {
+        let active: Vec<&Arc<Pod>> = owned.iter().filter(|pod| pods::is_active(pod)).collect();
         let wanted = usize::try_from(self.replicas).unwrap_or_default();
         if active.len() < wanted {
             let missing = (wanted - active.len()).min(BURST_REPLICAS);
@@ -61,20 +61,27 @@ impl<O: Object + Serialize> Set<'_, O> {
             plan.ops.extend(std::iter::repeat_n(create, missing));
         } else if active.len() > wanted {
             let surplus = (active.len() - wanted).min(BURST_REPLICAS);
-            let victims = rank(active, related, now);
+            let ranked = rank_for_deletion(active, related, now);
             let age =
                 |pod: &Pod| pods::is_ready(pod).then(|| now.duration_since(pod.created()).as_secs_f64().max(0.001));
-            let youngest = victims.iter().filter_map(|pod| age(pod)).fold(f64::MAX, f64::min);
+            let youngest = ranked.iter().filter_map(|pod| age(pod)).fold(f64::MAX, f64::min);
             let ratio = |pod: &Pod| age(pod).map(|age| DELETION_AGE.of(age / youngest));
-            plan.ops
-                .extend(victims.into_iter().take(surplus).map(|pod| pods::delete(pod, self.owner).counted(ratio(pod))));
+            plan.ops.extend(
+                ranked.into_iter().take(surplus).map(|pod| pods::delete(pod, self.owner).with_samples(ratio(pod))),
+            );
         }
     }
 
     /// Whether missing pods must wait because kubelets rejected the last ones. If so, requeues the set. `all` includes
     /// the pods that have ended.
-    pub(crate) fn backs_off(&self, all: &[Arc<Pod>], mine: &[Arc<Pod>], now: jiff::Timestamp, plan: &mut Plan) -> bool {
-        let active = mine.iter().filter(|pod| pods::is_active(pod)).count();
+    pub(crate) fn backs_off(
+        &self,
+        all: &[Arc<Pod>],
+        owned: &[Arc<Pod>],
+        now: jiff::Timestamp,
+        plan: &mut Plan,
+    ) -> bool {
+        let active = owned.iter().filter(|pod| pods::is_active(pod)).count();
         active < usize::try_from(self.replicas).unwrap_or_default()
             && rejected_pods::creation_delayed_until(self.owner.uid(), all, now)
                 .inspect(|until| plan.requeue_at(*until, now))
@@ -87,13 +94,13 @@ pub fn claimable(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     all.iter().filter(|pod| !pods::is_terminal(pod)).cloned().collect()
 }
 
-fn rank<'a>(active: Vec<&'a Arc<Pod>>, related: &[Arc<Pod>], now: jiff::Timestamp) -> Vec<&'a Arc<Pod>> {
+fn rank_for_deletion<'a>(active: Vec<&'a Arc<Pod>>, related: &[Arc<Pod>], now: jiff::Timestamp) -> Vec<&'a Arc<Pod>> {
     let mut per_node: HashMap<&str, usize> = HashMap::new();
     for pod in related.iter().filter(|pod| pods::is_active(pod)) {
         *per_node.entry(pods::node_name(pod)).or_default() += 1;
     }
     let rank = |pod: &Pod| per_node.get(pods::node_name(pod)).copied().unwrap_or_default();
-    let mut victims = active;
-    victims.sort_by(|a, b| pods::deletion_order((a, rank(a)), (b, rank(b)), now));
-    victims
+    let mut ranked = active;
+    ranked.sort_by(|a, b| pods::deletion_order((a, rank(a)), (b, rank(b)), now));
+    ranked
 }

@@ -10,7 +10,7 @@ use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
 use crate::pods::await_availability;
-use crate::replicas::{Counts, Set, claimable};
+use crate::replicas::{Counts, ReplicaSpec, claimable};
 use crate::selector;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -26,7 +26,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (controller, Some(spec)) = (observed.controller, &observed.controller.spec) else { return plan };
     let (empty, none) = (Default::default(), Default::default());
-    let set = Set {
+    let set = ReplicaSpec {
         owner: controller,
         replicas: spec.replicas.unwrap_or(1),
         min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
@@ -36,19 +36,19 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let matches = |labels: Option<&selector::Labels>| !wanted.is_empty() && selector::contains(labels, wanted);
     let claimed = claim(controller, &claimable(observed.pods), matches);
     plan.ops.extend(claimed.ops);
-    let status = status(controller, &set.count(&claimed.mine, now), observed.failure, now);
+    let status = status(controller, &set.count(&claimed.owned, now), observed.failure, now);
     if controller.status.as_ref() != Some(&status) {
         plan.push(
             Op::update_status(&ReplicationController { status: Some(status), ..controller.clone() })
-                .or_stale()
-                .or_denied(),
+                .tolerate_conflict()
+                .tolerate_denial(),
         );
     }
     if !controller.deleting() {
-        if !set.backs_off(observed.pods, &claimed.mine, now, &mut plan) {
-            set.scale(&claimed.mine, &claimed.mine, now, &mut plan);
+        if !set.backs_off(observed.pods, &claimed.owned, now, &mut plan) {
+            set.scale(&claimed.owned, &claimed.owned, now, &mut plan);
         }
-        await_availability(&claimed.mine, set.min_ready_seconds, now, &mut plan);
+        await_availability(&claimed.owned, set.min_ready_seconds, now, &mut plan);
     }
     plan
 }
@@ -91,7 +91,7 @@ mod tests {
     use crate::testing::{at, object, pod, writes};
 
     #[test]
-    fn as_many_as_are_asked_for() {
+    fn pods_are_created_up_to_the_replica_count() {
         let run = |replicas: i32, labels: Value, failure: Option<&Failure>| {
             let template = json!({"metadata": {"labels": {"app": "a"}}});
             let controller = object(json!({"metadata": {"name": "r", "namespace": "ns", "uid": "u"},

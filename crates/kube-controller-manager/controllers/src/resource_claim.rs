@@ -15,12 +15,12 @@ use crate::metrics::DEVICE_CLAIMS;
 use crate::plan::{Guard, Op, PatchType, Plan, Target, reference, warning};
 use crate::pods;
 
-const FAILED: &str = "FailedResourceClaimCreation";
+const FAILED_CREATION_REASON: &str = "FailedResourceClaimCreation";
 /// The maximum length of a generated name's prefix.
 const MAX_PREFIX: usize = 57;
 
 /// The objects in a pod's namespace that its sync needs.
-pub struct ForPod<'a> {
+pub struct PodContext<'a> {
     /// The claims that the pod owns.
     pub owned: &'a [Arc<ResourceClaim>],
     pub claim: &'a dyn Fn(&str) -> Option<Arc<ResourceClaim>>,
@@ -28,7 +28,7 @@ pub struct ForPod<'a> {
 }
 
 /// The objects in a ResourceClaim's namespace that its sync needs.
-pub struct ForClaim<'a> {
+pub struct ClaimContext<'a> {
     pub pod: &'a dyn Fn(&str) -> Option<Arc<Pod>>,
     /// Whether an unscheduled pod refers to the ResourceClaim.
     pub is_awaited: &'a dyn Fn() -> bool,
@@ -41,8 +41,8 @@ pub fn is_done(pod: &Pod) -> bool {
 
 /// Creates a pod's ResourceClaims. Each is recorded in the pod's status once it is in the cache, so none is created
 /// twice.
-pub fn pod(pod: &Pod, observed: &ForPod) -> Plan {
-    let (mut plan, mut made) = (Plan::default(), Vec::new());
+pub fn pod(pod: &Pod, observed: &PodContext) -> Plan {
+    let (mut plan, mut created) = (Plan::default(), Vec::new());
     for (entry, named) in devices::entries(pod).filter(|_| !pod.deleting() && !is_done(pod)) {
         let found = observed.owned.iter().filter(|claim| claim.annotation(POD_CLAIM_NAME) == Some(&entry.name));
         let wanted = entry.resource_claim_template_name.as_deref().unwrap_or_default();
@@ -54,19 +54,19 @@ pub fn pod(pod: &Pod, observed: &ForPod) -> Plan {
             (Named::Own(name), _) if observed.owned.iter().any(|claim| claim.name() == name) => {
                 plan.ops.extend((observed.claim)(name).and_then(|claim| reservation(pod, &claim)));
             }
-            (_, Some(claim)) => made.push(json!({"name": entry.name, "resourceClaimName": claim.name()})),
+            (_, Some(claim)) => created.push(json!({"name": entry.name, "resourceClaimName": claim.name()})),
             (_, None) => match (observed.template)(wanted) {
-                Some(template) => plan.push(creation(pod, &entry.name, &template, named)),
+                Some(template) => plan.push(create_from_template(pod, &entry.name, &template, named)),
                 None => {
                     let why = format!("resourceclaimtemplate.resource.k8s.io {wanted:?} not found");
                     let message = format!("PodResourceClaim {}: resource claim template {wanted:?}: {why}", entry.name);
-                    plan.events.push(warning(&reference(pod), FAILED, message));
+                    plan.events.push(warning(&reference(pod), FAILED_CREATION_REASON, message));
                 }
             },
         }
     }
-    if !made.is_empty() {
-        let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"resourceClaimStatuses": made}});
+    if !created.is_empty() {
+        let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"resourceClaimStatuses": created}});
         plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
     }
     plan
@@ -87,13 +87,13 @@ pub fn has_admin_access(claim: &ResourceClaim) -> bool {
     requests.any(|request| request.exactly.as_ref().is_some_and(|exactly| exactly.admin_access == Some(true)))
 }
 
-fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Named<'_>) -> Op {
+fn create_from_template(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Named<'_>) -> Op {
     let template = template.spec.clone().unwrap_or_default();
     let given = template.metadata.unwrap_or_default();
     let mut annotations = given.annotations.unwrap_or_default();
     annotations.insert(POD_CLAIM_NAME.to_owned(), entry.to_owned());
     let metadata = ObjectMeta {
-        generate_name: Some(prefix(pod.name(), entry)),
+        generate_name: Some(generate_name_prefix(pod.name(), entry)),
         namespace: pod.metadata.namespace.clone(),
         labels: given.labels,
         annotations: Some(annotations),
@@ -102,11 +102,13 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
     };
     let claim = ResourceClaim { metadata, spec: template.spec, status: None };
     let op = Op::create(&claim);
-    let made = DEVICE_CLAIMS.of(1).with("admin_access", &has_admin_access(&claim).to_string());
-    let op = op.counted([made.clone().with("status", "success")]).else_counted([made.with("status", "failure")]);
+    let created = DEVICE_CLAIMS.of(1).with("admin_access", &has_admin_access(&claim).to_string());
+    let op = op
+        .with_samples([created.clone().with("status", "success")])
+        .with_failure_samples([created.with("status", "failure")]);
     let op = op.on_failure(warning(
         &reference(pod),
-        FAILED,
+        FAILED_CREATION_REASON,
         format!("PodResourceClaim {entry}: create ResourceClaim : {{error}}"),
     ));
     match named {
@@ -120,18 +122,18 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
 }
 
 /// Builds the `generateName`. Long names are truncated proportionally, so that part of each remains.
-fn prefix(pod: &str, entry: &str) -> String {
+fn generate_name_prefix(pod: &str, entry: &str) -> String {
     let whole = (pod.len() + entry.len() + 2).max(MAX_PREFIX);
     let cut = |name: &str| name[..name.len() * MAX_PREFIX / whole].trim_end_matches('.').to_owned();
     format!("{}-{}-", cut(pod), cut(entry))
 }
 
 /// Plans at most one write. Its watch event triggers the next sync.
-pub fn claim(claim: &ResourceClaim, observed: &ForClaim) -> Plan {
-    without_the_ended(claim, observed).or_else(|| when_unused(claim, observed)).map(Plan::from).unwrap_or_default()
+pub fn claim(claim: &ResourceClaim, observed: &ClaimContext) -> Plan {
+    prune_consumers(claim, observed).or_else(|| clean_up_unused(claim, observed)).map(Plan::from).unwrap_or_default()
 }
 
-fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
+fn prune_consumers(claim: &ResourceClaim, observed: &ClaimContext) -> Option<Op> {
     let seen = |consumer: &ResourceClaimConsumerReference| {
         (observed.pod)(&consumer.name).filter(|pod| pod.uid() == consumer.uid)
     };
@@ -156,12 +158,12 @@ fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
     Some(Op { guard, ..Op::update_status(&next) })
 }
 
-fn when_unused(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
+fn clean_up_unused(claim: &ResourceClaim, observed: &ClaimContext) -> Option<Op> {
     if !consumers(claim).is_empty() {
         return None;
     }
-    let (is_held, is_allocated) = (claim.has_finalizer(FINALIZER), allocation(claim).is_some());
-    if is_held && is_allocated && claim.deleting() {
+    let (has_finalizer, is_allocated) = (claim.has_finalizer(FINALIZER), allocation(claim).is_some());
+    if has_finalizer && is_allocated && claim.deleting() {
         return Some(Op::update_status(&ResourceClaim { status: None, ..claim.clone() }));
     }
     let owner = claim.controller().filter(|owner| owner.kind == "Pod" && owner.api_version == "v1");
@@ -172,7 +174,7 @@ fn when_unused(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
         _ => (observed.is_awaited)(),
     };
     // The scheduler adds the finalizer before the allocation, so keep it while a pod is being scheduled.
-    if is_held && !is_allocated && (claim.deleting() || !is_awaited()) {
+    if has_finalizer && !is_allocated && (claim.deleting() || !is_awaited()) {
         let others = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER);
         return Some(Op::set_finalizers(claim, &others.cloned().collect::<Vec<_>>()));
     }

@@ -18,7 +18,7 @@ use crate::meta::Meta as _;
 use crate::plan::{Op, Plan};
 
 /// The delay of a second count, which finds objects that admission had charged but that were not cached yet.
-const COUNTED_AGAIN: Duration = Duration::from_secs(2);
+const RECOUNT_DELAY: Duration = Duration::from_secs(2);
 
 /// The objects in the quota's namespace.
 pub struct Observed<'a> {
@@ -47,7 +47,7 @@ pub fn plan(quota: &ResourceQuota, observed: &Observed, sync_period: Duration, n
     }
     let status = ResourceQuotaStatus { hard: Some(found.0.into()), used: Some(found.1.into()) };
     plan.push(Op::update_status(&ResourceQuota { status: Some(status), ..quota.clone() }));
-    plan.requeue(COUNTED_AGAIN.min(sync_period));
+    plan.requeue(RECOUNT_DELAY.min(sync_period));
     plan
 }
 
@@ -107,7 +107,7 @@ pub fn has_new_limits(quota: &ResourceQuota) -> bool {
 }
 
 /// Whether the status lacks the usage for one of the limits. That is permanent for an unknown resource name.
-pub fn lacks_a_count(quota: &ResourceQuota) -> bool {
+pub fn lacks_usage(quota: &ResourceQuota) -> bool {
     let wanted = Amounts::of(quota.spec.as_ref().and_then(|s| s.hard.as_ref()));
     let used = Amounts::of(quota.status.as_ref().and_then(|s| s.used.as_ref()));
     wanted.names().any(|name| used.get(name).is_none())
@@ -152,7 +152,7 @@ mod tests {
         let hard = spec["hard"].clone();
         let planned = planned(&quota(spec, json!({}), recorded), true);
         assert_eq!(status(&planned), Some(json!({"hard": hard, "used": expected})));
-        assert_eq!(planned.requeue_after, Some(COUNTED_AGAIN));
+        assert_eq!(planned.requeue_after, Some(RECOUNT_DELAY));
     }
 
     #[test]
@@ -182,11 +182,11 @@ mod tests {
         let right = quota(json!({"hard": hard}), hard, used);
         let plan = planned(&right, true);
         assert_eq!((writes(&plan), status(&plan), plan.requeue_after), (Vec::new(), None, Some(PERIOD)));
-        assert!(!has_new_limits(&right) && !lacks_a_count(&right));
+        assert!(!has_new_limits(&right) && !lacks_usage(&right));
     }
 
     #[test]
-    fn while_nothing_has_gone_a_count_takes_no_charge_back() {
+    fn usage_is_not_lowered_unless_an_object_was_deleted() {
         let hard = json!({"pods": "5", "secrets": "5"});
         let charged = quota(json!({"hard": hard}), hard, json!({"pods": "2", "secrets": "2"}));
         assert_eq!(status(&planned(&charged, false)).expect("written")["used"], json!({"pods": "2", "secrets": "3"}));
@@ -197,6 +197,6 @@ mod tests {
         let hard = json!({"limits.example.com/gpu": "1"});
         assert!(has_new_limits(&quota(json!({"hard": hard}), json!({}), json!({}))));
         let shown = quota(json!({"hard": hard}), hard, json!({}));
-        assert!(lacks_a_count(&shown) && !has_new_limits(&shown));
+        assert!(lacks_usage(&shown) && !has_new_limits(&shown));
     }
 }

@@ -1,7 +1,7 @@
 //! ControllerRevisions: the history of templates that DaemonSets and StatefulSets keep.
 //!
-//! A revision's data is a patch of the template, so that `kubectl rollout undo` can apply it as it is. Equal data
-//! means the same revision: going back to an earlier template gives the earlier revision the highest number.
+//! A revision's data is a patch of the template, which `kubectl rollout undo` applies unchanged. Revisions with equal
+//! data are the same, so returning to an earlier template gives its revision the highest number.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub fn number(revision: &ControllerRevision) -> i64 {
     revision.revision.unwrap_or_default()
 }
 
-/// The template a revision stands for.
+/// Decodes a revision's pod template.
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.0.get("spec")?.get("template")?.clone();
     template.as_object_mut()?.remove("$patch");
@@ -55,7 +55,7 @@ pub fn ensure<O: Object>(
     let wanted = template::canonical(data.clone());
     let equal = history
         .iter()
-        .filter(|revision| same(&revision.data.0, &data, &wanted))
+        .filter(|revision| has_same_data(&revision.data.0, &data, &wanted))
         .max_by_key(|revision| revision.revision);
     // A default added by a newer release must not restart a StatefulSet's pods.
     let equal = equal.or_else(|| {
@@ -72,7 +72,7 @@ pub fn ensure<O: Object>(
         });
         return Some(Ensured { revision, op });
     }
-    let revision = fresh(owner, template, data, newest.saturating_add(1), collision_count);
+    let revision = new_revision(owner, template, data, newest.saturating_add(1), collision_count);
     if name_taken(revision.name()) {
         return None;
     }
@@ -80,11 +80,11 @@ pub fn ensure<O: Object>(
     Some(Ensured { revision, op })
 }
 
-fn same(stored: &Value, data: &Value, canonical: &Value) -> bool {
+fn has_same_data(stored: &Value, data: &Value, canonical: &Value) -> bool {
     stored == data || template::canonical(stored.clone()) == *canonical
 }
 
-fn fresh<O: Object>(
+fn new_revision<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
     data: Value,
@@ -115,13 +115,13 @@ pub fn clean_up(
     live: &dyn Fn(&ControllerRevision) -> bool,
     limit: i32,
 ) -> Vec<Op> {
-    let mut dead: Vec<&Arc<ControllerRevision>> = history.iter().filter(|revision| !live(revision)).collect();
-    dead.sort_by_key(|revision| revision.revision);
-    let surplus = dead.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
-    dead.into_iter().take(surplus).map(|revision| Op::delete(revision.as_ref())).collect()
+    let mut unused: Vec<&Arc<ControllerRevision>> = history.iter().filter(|revision| !live(revision)).collect();
+    unused.sort_by_key(|revision| revision.revision);
+    let surplus = unused.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
+    unused.into_iter().take(surplus).map(|revision| Op::delete(revision.as_ref())).collect()
 }
 
-/// The value pods carry in their revision label.
+/// Returns the `controller-revision-hash` label that the pods of a revision have.
 pub fn hash_of(revision: &ControllerRevision) -> &str {
     revision.label(HASH_LABEL).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Cron schedules: five fields, the `@` macros, and when they fire next in a time zone.
 //!
-//! A time that a change of the clock skips is skipped; one that it repeats fires each time. When both the day of the
-//! month and the day of the week are restricted, either is enough.
+//! A time that a daylight saving change skips does not fire, and one that it repeats fires twice. If both the day of
+//! the month and the day of the week are restricted, a day matches if either does.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ToSpan, Zoned};
 use registry::validation::cron;
 
-/// A schedule that does not fire within this many years (30 February) never does.
+/// How far ahead to search. A schedule without a match in this time, such as 30 February, never fires.
 const HORIZON_YEARS: i16 = 5;
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
@@ -93,7 +93,7 @@ impl Schedule {
         Timestamp::from_second(to.as_second() - begun).unwrap_or(to)
     }
 
-    /// The first time it fires strictly after `after`.
+    /// Returns the first scheduled time that is later than `after`.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match self {
             Self::Every(period) => {
@@ -136,13 +136,13 @@ impl Fields {
         let mut at: Zoned = minute.to_zoned(zone.clone());
         let last_year = at.year() + HORIZON_YEARS;
         while at.year() <= last_year {
-            let next = if !has(self.months, at.month()) {
+            let next = if !has_bit(self.months, at.month()) {
                 start_of(at.date().first_of_month().checked_add(1.month()).ok()?, zone)?
             } else if !self.day_matches(at.date()) {
                 start_of(at.date().tomorrow().ok()?, zone)?
-            } else if !has(self.hours, at.hour()) {
+            } else if !has_bit(self.hours, at.hour()) {
                 at.checked_add((60 - i64::from(at.minute())).minutes()).ok()?
-            } else if !has(self.minutes, at.minute()) {
+            } else if !has_bit(self.minutes, at.minute()) {
                 at.checked_add(1.minute()).ok()?
             } else {
                 return Some(at.timestamp());
@@ -154,13 +154,13 @@ impl Fields {
     }
 
     fn day_matches(&self, date: Date) -> bool {
-        let day = has(self.days, date.day());
-        let weekday = has(self.weekdays, date.weekday().to_sunday_zero_offset());
+        let day = has_bit(self.days, date.day());
+        let weekday = has_bit(self.weekdays, date.weekday().to_sunday_zero_offset());
         if self.any_day || self.any_weekday { day && weekday } else { day || weekday }
     }
 }
 
-fn has(bits: u64, value: i8) -> bool {
+fn has_bit(bits: u64, value: i8) -> bool {
     bits & (1 << value) != 0
 }
 
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_nonsense() {
+    fn invalid_schedules_are_rejected() {
         for text in [
             "",
             "* * * *",

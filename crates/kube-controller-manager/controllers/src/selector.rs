@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 
 pub type Labels = BTreeMap<String, String>;
 
-/// An empty selector matches everything, as in the API; callers that must not select everything ask `is_empty`.
+/// An empty selector matches everything, as in the API. Callers that must not select everything check [`is_empty`].
 pub fn matches(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
     let get = |key: &str| labels.and_then(|labels| labels.get(key)).map(String::as_str);
     let equal = selector.match_labels.iter().flatten().all(|(key, value)| get(key) == Some(value));
@@ -30,7 +30,7 @@ pub fn is_empty(selector: &LabelSelector) -> bool {
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)
 }
 
-/// Whether `wanted` is a part of `labels`: the old equality selectors of Services and ReplicationControllers.
+/// Whether `labels` include all of `wanted`, which is how the selectors of Services and ReplicationControllers match.
 pub fn contains(labels: Option<&Labels>, wanted: &Labels) -> bool {
     wanted.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }

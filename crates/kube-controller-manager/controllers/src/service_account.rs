@@ -9,7 +9,7 @@ use crate::selector::Labels;
 
 pub const DEFAULT_ACCOUNT: &str = "default";
 pub const ROOT_CA: &str = "kube-root-ca.crt";
-const DESCRIPTION: &str = "kubernetes.io/description";
+const DESCRIPTION_ANNOTATION: &str = "kubernetes.io/description";
 
 fn is_active(namespace: &Namespace) -> bool {
     let phase = namespace.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -21,7 +21,7 @@ pub fn plan_account(namespace: &Namespace, exists: bool) -> Plan {
     let mut plan = Plan::default();
     if is_active(namespace) && !exists {
         let account = ServiceAccount { metadata: in_namespace(namespace, DEFAULT_ACCOUNT), ..Default::default() };
-        plan.push(Op::create(&account).or_exists());
+        plan.push(Op::create(&account).tolerate_exists());
     }
     plan
 }
@@ -42,10 +42,10 @@ pub fn plan_root_ca(namespace: &Namespace, current: Option<&ConfigMap>, pem: &st
         .metadata
         .annotations
         .get_or_insert_default()
-        .entry(DESCRIPTION.to_owned())
+        .entry(DESCRIPTION_ANNOTATION.to_owned())
         .or_insert_with(|| text.to_owned());
     if current != Some(&wanted) {
-        plan.push(if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).or_exists() });
+        plan.push(if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).tolerate_exists() });
     }
     plan
 }
@@ -62,10 +62,10 @@ mod tests {
     use crate::testing::{object, writes};
 
     #[test]
-    fn an_active_namespace_has_both() {
+    fn an_active_namespace_gets_a_service_account_and_the_root_ca() {
         let check = |phase: &str, data: Value, expected: &[&str]| {
             let namespace = object(json!({"metadata": {"name": "n"}, "status": {"phase": phase}}));
-            let metadata = json!({"name": ROOT_CA, "annotations": {DESCRIPTION: "said"}});
+            let metadata = json!({"name": ROOT_CA, "annotations": {DESCRIPTION_ANNOTATION: "said"}});
             let current = (!data.is_null()).then(|| object(json!({"metadata": metadata, "data": data})));
             let plans =
                 [plan_account(&namespace, current.is_some()), plan_root_ca(&namespace, current.as_ref(), "pem")];

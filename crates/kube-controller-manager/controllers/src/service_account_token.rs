@@ -13,9 +13,9 @@ use crate::plan::{Guard, Op, Plan, Target};
 pub const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 pub(crate) const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
-const CA: &str = "ca.crt";
-const NAMESPACE: &str = "namespace";
-const TOKEN: &str = "token";
+const CA_KEY: &str = "ca.crt";
+const NAMESPACE_KEY: &str = "namespace";
+const TOKEN_KEY: &str = "token";
 
 /// The JWT claims of a legacy token. It has no expiry, and is valid as long as its Secret exists.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -63,14 +63,14 @@ pub fn plan(secret: &Secret, account: Option<&ServiceAccount>, issuer: &dyn Issu
     let mut plan = Plan::default();
     let uid = secret.annotation(ACCOUNT_UID).unwrap_or_default();
     match account.filter(|account| uid.is_empty() || account.uid() == uid) {
-        None => plan.push(Op::delete(secret).guarded(without_account(secret, uid))),
+        None => plan.push(Op::delete(secret).guarded(account_absent_guard(secret, uid))),
         Some(account) => plan.ops.extend(fill(secret, account, issuer).map(|filled| Op::update(&filled))),
     }
     plan
 }
 
 /// Confirms that the ServiceAccount is gone, because the Secret may be cached before it is.
-fn without_account(secret: &Secret, uid: &str) -> Guard {
+fn account_absent_guard(secret: &Secret, uid: &str) -> Guard {
     let target = Target::named::<ServiceAccount>(Some(secret.namespace()), account_name(secret));
     Guard::Absent { target, uid: uid.to_owned() }
 }
@@ -83,13 +83,13 @@ fn fill(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Optio
         data.get(key).is_none_or(|value| value.0.is_empty())
     };
     if let Some(pem) = issuer.root_ca().filter(|pem| !pem.is_empty()) {
-        data.insert(CA.to_owned(), ByteString(pem.as_bytes().to_vec()));
+        data.insert(CA_KEY.to_owned(), ByteString(pem.as_bytes().to_vec()));
     }
-    if is_empty(data, NAMESPACE) {
-        data.insert(NAMESPACE.to_owned(), ByteString(secret.namespace().as_bytes().to_vec()));
+    if is_empty(data, NAMESPACE_KEY) {
+        data.insert(NAMESPACE_KEY.to_owned(), ByteString(secret.namespace().as_bytes().to_vec()));
     }
-    if is_empty(data, TOKEN) {
-        data.insert(TOKEN.to_owned(), ByteString(issuer.sign(&Claims::of(secret, account))?.into_bytes()));
+    if is_empty(data, TOKEN_KEY) {
+        data.insert(TOKEN_KEY.to_owned(), ByteString(issuer.sign(&Claims::of(secret, account))?.into_bytes()));
     }
     if filled.data == secret.data {
         return None;
@@ -101,7 +101,7 @@ fn fill(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Optio
 }
 
 /// Removes a deleted Secret from the ServiceAccounts that list it.
-pub fn plan_gone(namespace: &str, name: &str, accounts: &[Arc<ServiceAccount>]) -> Plan {
+pub fn plan_deleted_secret(namespace: &str, name: &str, accounts: &[Arc<ServiceAccount>]) -> Plan {
     let mut plan = Plan::default();
     let target = Target::named::<Secret>(Some(namespace), name);
     for account in accounts {
@@ -159,25 +159,25 @@ mod tests {
             let value = filled.data.as_ref().and_then(|data| data.get(key)).map(|value| value.0.clone());
             String::from_utf8(value.unwrap_or_default()).expect("text")
         };
-        assert_eq!((data(CA), data(NAMESPACE)), ("pem".to_owned(), "ns".to_owned()));
+        assert_eq!((data(CA_KEY), data(NAMESPACE_KEY)), ("pem".to_owned(), "ns".to_owned()));
         let claims = concat!(
             r#"{"iss":"kubernetes/serviceaccount","kubernetes.io/serviceaccount/namespace":"ns","#,
             r#""kubernetes.io/serviceaccount/secret.name":"s","#,
             r#""kubernetes.io/serviceaccount/service-account.name":"robot","#,
             r#""kubernetes.io/serviceaccount/service-account.uid":"u-r","sub":"system:serviceaccount:ns:robot"}"#
         );
-        assert_eq!(data(TOKEN), claims);
+        assert_eq!(data(TOKEN_KEY), claims);
         check(&filled, Some(&robot), &[]);
     }
 
     #[test]
-    fn a_wrong_authority_is_put_right() {
+    fn a_wrong_ca_is_replaced() {
         let data = json!({"ca.crt": "b2xk", "namespace": "bnM=", "token": "dA=="});
         check(&secret(json!({ACCOUNT_NAME: "robot"}), data), Some(&account(json!(null))), &["update secrets/s"]);
     }
 
     #[test]
-    fn a_secret_goes_with_its_account() {
+    fn a_secret_is_deleted_with_its_service_account() {
         let bound = secret(json!({ACCOUNT_NAME: "robot", ACCOUNT_UID: "an older robot's"}), json!({}));
         check(&bound, Some(&account(json!(null))), &["delete secrets/s"]);
         check(&bound, None, &["delete secrets/s"]);
@@ -189,10 +189,11 @@ mod tests {
     #[test]
     fn a_secret_that_is_gone_is_not_listed() {
         let robot = Arc::new(account(json!([{"name": "s"}, {"name": "other"}])));
-        let Verb::Update { object, .. } = &plan_gone("ns", "s", std::slice::from_ref(&robot)).ops[0].verb else {
+        let Verb::Update { object, .. } = &plan_deleted_secret("ns", "s", std::slice::from_ref(&robot)).ops[0].verb
+        else {
             panic!("an update");
         };
         assert_eq!(object["secrets"], json!([{"name": "other"}]));
-        assert!(plan_gone("ns", "elsewhere", &[robot]).is_empty());
+        assert!(plan_deleted_secret("ns", "elsewhere", &[robot]).is_empty());
     }
 }

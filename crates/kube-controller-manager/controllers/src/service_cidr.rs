@@ -25,23 +25,23 @@ pub struct Observed<'a> {
 
 pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let held = range.has_finalizer(FINALIZER);
+    let has_finalizer = range.has_finalizer(FINALIZER);
     let Some(deleted) = range.meta().deletion_timestamp.as_ref() else {
-        if !held {
+        if !has_finalizer {
             let mut kept = range.clone();
             kept.metadata.finalizers.get_or_insert_default().push(FINALIZER.to_owned());
             // The update's watch event triggers the next sync, which sets the condition.
             return Op::update(&kept).into();
         }
-        show(range, ("True", "", "Kubernetes Service CIDR is ready"), now, &mut plan);
+        set_ready_condition(range, ("True", "", "Kubernetes Service CIDR is ready"), now, &mut plan);
         return plan;
     };
-    if !held {
+    if !has_finalizer {
         return plan;
     }
-    let needs_it = only_covered_by(range, observed.ranges);
-    if observed.addresses.iter().any(|address| needs_it(address)) {
-        show(range, ("False", "Terminating", IN_USE), now, &mut plan);
+    let depends_on_it = only_covered_by(range, observed.ranges);
+    if observed.addresses.iter().any(|address| depends_on_it(address)) {
+        set_ready_condition(range, ("False", "Terminating", IN_USE), now, &mut plan);
         return plan;
     }
     let mut released = range.clone();
@@ -49,16 +49,16 @@ pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
     Plan::when_due(after_seconds(deleted.0, GRACE.as_secs()), now, || Op::update(&released))
 }
 
-fn nets(range: &ServiceCIDR) -> Vec<IpNet> {
+fn parse_cidrs(range: &ServiceCIDR) -> Vec<IpNet> {
     let cidrs = range.spec.iter().flat_map(|spec| spec.cidrs.iter().flatten());
     cidrs.filter_map(|cidr| cidr.parse().ok()).collect()
 }
 
 /// Returns a predicate for the IPAddresses that only this ServiceCIDR covers.
 pub fn only_covered_by(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddress) -> bool + use<> {
-    let own = nets(range);
+    let own = parse_cidrs(range);
     let others = all.iter().filter(|other| other.name() != range.name() && !other.deleting());
-    let others: Vec<IpNet> = others.flat_map(|other| nets(other)).collect();
+    let others: Vec<IpNet> = others.flat_map(|other| parse_cidrs(other)).collect();
     let within = |nets: &[IpNet], address: &IpAddr| nets.iter().any(|net| is_allocatable(net, address));
     move |object| object.name().parse().is_ok_and(|address| within(&own, &address) && !within(&others, &address))
 }
@@ -68,9 +68,14 @@ fn is_allocatable(net: &IpNet, address: &IpAddr) -> bool {
     net.contains(address) && *address != net.network() && (address.is_ipv6() || *address != net.broadcast())
 }
 
-fn show(range: &ServiceCIDR, (status, reason, message): (&str, &str, &str), now: Timestamp, plan: &mut Plan) {
-    let mut shown = range.clone();
-    let conditions = shown.status.get_or_insert_default().conditions.get_or_insert_default();
+fn set_ready_condition(
+    range: &ServiceCIDR,
+    (status, reason, message): (&str, &str, &str),
+    now: Timestamp,
+    plan: &mut Plan,
+) {
+    let mut updated = range.clone();
+    let conditions = updated.status.get_or_insert_default().conditions.get_or_insert_default();
     let known = conditions.iter().find(|condition| condition.type_ == READY);
     if known.is_some_and(|c| (c.status.as_str(), c.reason.as_str(), c.message.as_str()) == (status, reason, message)) {
         return;
@@ -85,7 +90,7 @@ fn show(range: &ServiceCIDR, (status, reason, message): (&str, &str, &str), now:
         last_transition_time: since,
         observed_generation: None,
     });
-    plan.push(Op::update_status(&shown));
+    plan.push(Op::update_status(&updated));
 }
 
 #[cfg(test)]
@@ -118,11 +123,11 @@ mod tests {
     }
 
     #[test]
-    fn a_new_range_is_held_and_then_ready() {
+    fn a_new_service_cidr_gets_the_finalizer_and_then_becomes_ready() {
         let new = range("a", "10.0.0.0/24", json!({}), json!({}));
         check(&new, &[], &[], 0, &["update servicecidrs/a"]);
-        let held = range("a", "10.0.0.0/24", json!({"finalizers": [FINALIZER]}), json!({}));
-        check(&held, &[], &[], 0, &["update servicecidrs/a/status"]);
+        let has_finalizer = range("a", "10.0.0.0/24", json!({"finalizers": [FINALIZER]}), json!({}));
+        check(&has_finalizer, &[], &[], 0, &["update servicecidrs/a/status"]);
         check(&range("a", "10.0.0.0/24", json!({"finalizers": [FINALIZER]}), ready()), &[], &[], 0, &[]);
     }
 

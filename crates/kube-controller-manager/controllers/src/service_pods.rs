@@ -73,11 +73,11 @@ pub fn target_ref(pod: &Pod) -> ObjectReference {
 }
 
 /// Returns the creation time of a `new` Service, or else the earliest readiness change of the `turned` pods.
-pub fn trigger_time<'a>(new: Option<&Service>, turned: impl Iterator<Item = &'a Pod>) -> Option<Timestamp> {
-    let turns = turned.filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
+pub fn trigger_time<'a>(new: Option<&Service>, changed_pods: impl Iterator<Item = &'a Pod>) -> Option<Timestamp> {
+    let transitions = changed_pods.filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
     let service_created = new.and_then(|service| service.meta().creation_timestamp.as_ref());
     // Pods that were ready before their Service existed would inflate the latency.
-    service_created.map(|time| time.0).or_else(|| turns.map(|time| time.0).min())
+    service_created.map(|time| time.0).or_else(|| transitions.map(|time| time.0).min())
 }
 
 /// Sets the annotation. `None` removes it, so that an earlier change is not measured again.
@@ -91,8 +91,8 @@ pub fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
 /// Returns the pod's hostname if its subdomain is this Service.
 pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
-    let below = spec.subdomain.as_deref() == Some(service.name()) && pod.namespace() == service.namespace();
-    spec.hostname.clone().filter(|name| below && !name.is_empty())
+    let is_in_subdomain = spec.subdomain.as_deref() == Some(service.name()) && pod.namespace() == service.namespace();
+    spec.hostname.clone().filter(|name| is_in_subdomain && !name.is_empty())
 }
 
 /// Resolves the Service's ports for a pod. A named port that the pod lacks is omitted.

@@ -39,7 +39,7 @@ mod tests {
     use crate::testing::{at, object};
 
     #[test]
-    fn only_a_threat_that_came_to_nothing_is_taken_back() {
+    fn only_a_stale_disruption_condition_is_reset() {
         for (phase, reason, now, writes) in [
             ("Running", "PreemptionByScheduler", 119, 0),
             ("Running", "PreemptionByScheduler", 120, 1),

@@ -41,17 +41,17 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
             }
             Tolerance::Expired => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
             Tolerance::ForSeconds(seconds) => {
-                let at = end_of_wait(waiting, pod, seconds, now);
+                let at = eviction_time(waiting, pod, seconds, now);
                 if at <= now { evict(pod, at, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
         }
     }
-    plan.each_independent()
+    plan.all_independent()
 }
 
 /// Returns when a pod is evicted. A later taint with a shorter toleration gets its full period from now, but does not
 /// extend the existing deadline.
-fn end_of_wait(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
+fn eviction_time(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
     let (began, ends) = waiting.entry(pod.uid().to_owned()).or_insert((now, now));
     *ends = after_seconds(*began, seconds).max(after_seconds(now, seconds).min(*ends));
     *ends
@@ -80,7 +80,7 @@ fn evict(pod: &Pod, due: Timestamp, now: Timestamp, plan: &mut Plan) {
         let message = "Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));
     }
-    plan.push(Op::delete(pod).counted([TAINT_DELETIONS.of(1), TAINT_DELAY.elapsed(due, now)]));
+    plan.push(Op::delete(pod).with_samples([TAINT_DELETIONS.of(1), TAINT_DELAY.elapsed(due, now)]));
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
     fn a_later_taint_is_tolerated_from_when_it_came() {
         let (mut waiting, at) = (Waiting::new(), crate::testing::at);
         for (now, seconds, ends) in [(0, 300, 300), (100, 60, 160), (150, 60, 160), (155, 300, 300), (290, 60, 300)] {
-            assert_eq!(end_of_wait(&mut waiting, &Pod::default(), seconds, at(now)), at(ends), "at {now}");
+            assert_eq!(eviction_time(&mut waiting, &Pod::default(), seconds, at(now)), at(ends), "at {now}");
         }
     }
 }

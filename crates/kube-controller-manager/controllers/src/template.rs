@@ -30,8 +30,8 @@ pub(crate) fn clearly_differ(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
 pub fn canonical(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
-            let said = fields.into_iter().map(|(name, value)| (name, canonical(value)));
-            Value::Object(said.filter(|(name, value)| is_significant(name, value)).collect())
+            let fields = fields.into_iter().map(|(name, value)| (name, canonical(value)));
+            Value::Object(fields.filter(|(name, value)| is_significant(name, value)).collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(canonical).collect()),
         other => other,
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_and_its_spellings() {
+    fn absent_and_empty_values_are_equal() {
         check(json!({"hostNetwork": false, "volumes": [], "securityContext": {}}), json!({}), true);
         check(json!({"hostNetwork": true}), json!({}), false);
         check(json!({"automountServiceAccountToken": false}), json!({}), false);

@@ -11,18 +11,22 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForZone};
 use crate::meta::Meta;
 use crate::node_lifecycle::is_ready;
 
-const MODES: [&str; 2] = ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
+const MODE_ANNOTATIONS: [&str; 2] =
+    ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-const CONTROL_PLANES: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
-const OVERLOAD: f64 = 0.2;
+const CONTROL_PLANE_LABELS: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
+const MAX_OVERLOAD: f64 = 0.2;
 
 pub fn is_auto(service: &Service) -> bool {
-    MODES.iter().find_map(|mode| service.annotation(mode)).is_some_and(|mode| mode == "Auto" || mode == "auto")
+    MODE_ANNOTATIONS
+        .iter()
+        .find_map(|mode| service.annotation(mode))
+        .is_some_and(|mode| mode == "Auto" || mode == "auto")
 }
 
 /// Returns a node's zone and allocatable CPU, if known. Returns `None` for unready and control-plane nodes.
 pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
-    if !is_ready(node) || CONTROL_PLANES.iter().any(|role| node.label(role).is_some()) {
+    if !is_ready(node) || CONTROL_PLANE_LABELS.iter().any(|role| node.label(role).is_some()) {
         return None;
     }
     let cpu = node.status.as_ref().and_then(|status| status.allocatable.as_ref()?.get("cpu"));
@@ -30,7 +34,7 @@ pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
 }
 
 /// Returns each zone's fraction of the allocatable CPU.
-fn ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
+fn cpu_ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
     let mut zones: BTreeMap<String, f64> = BTreeMap::new();
     for (zone, cpu) in nodes.iter().filter_map(|node| weight(node)) {
         let cpu = cpu.and_then(|amount| amount.parse::<Quantity>().ok()).map(|amount| amount.as_f64());
@@ -53,22 +57,23 @@ fn ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
 pub fn hint(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), String> {
     endpoints.iter_mut().for_each(|endpoint| endpoint.hints = None);
     let ready = |endpoint: &Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true);
-    let mut able: Vec<&mut &mut Endpoint> = endpoints.iter_mut().filter(|endpoint| ready(endpoint)).collect();
-    let desired = desired(&ratios(nodes)?, able.len())?;
-    let zones: Option<Vec<String>> = able.iter().map(|endpoint| endpoint.zone.clone()).collect();
+    let mut ready_endpoints: Vec<&mut &mut Endpoint> =
+        endpoints.iter_mut().filter(|endpoint| ready(endpoint)).collect();
+    let desired = desired_per_zone(&cpu_ratios(nodes)?, ready_endpoints.len())?;
+    let zones: Option<Vec<String>> = ready_endpoints.iter().map(|endpoint| endpoint.zone.clone()).collect();
     let zones = redistribute(zones.ok_or("One or more endpoints do not have a zone specified")?, &desired);
-    for (endpoint, zone) in able.iter_mut().zip(zones) {
+    for (endpoint, zone) in ready_endpoints.iter_mut().zip(zones) {
         endpoint.hints = Some(EndpointHints { for_zones: Some(vec![ForZone { name: zone }]), for_nodes: None });
     }
     Ok(())
 }
 
 /// How many endpoints each zone should have.
-fn desired(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<String, f64>, String> {
+fn desired_per_zone(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<String, f64>, String> {
     if ratios.len() > endpoints {
         return Err(format!("Insufficient number of endpoints ({endpoints} endpoints, {} zones)", ratios.len()));
     }
-    let least = |ratio: f64| (ratio * endpoints as f64 / (1.0 + OVERLOAD)).ceil();
+    let least = |ratio: f64| (ratio * endpoints as f64 / (1.0 + MAX_OVERLOAD)).ceil();
     if ratios.values().map(|ratio| least(*ratio)).sum::<f64>() > endpoints as f64 {
         return Err(format!(
             "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold ({endpoints} \

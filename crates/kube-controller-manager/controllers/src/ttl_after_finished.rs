@@ -1,4 +1,4 @@
-//! Deletes Jobs a while after they finished.
+//! Deletes finished Jobs once their `ttlSecondsAfterFinished` has passed.
 
 use k8s_openapi::api::batch::v1::Job;
 
@@ -13,7 +13,7 @@ pub fn plan(job: &Job, now: jiff::Timestamp) -> Plan {
     let (Some(ttl), Some(finished), false) = (ttl, finished, job.deleting()) else { return Plan::default() };
     let expires = after_seconds(finished.0, i64::from(ttl));
     Plan::when_due(expires, now, || {
-        Op::delete_unchanged(job).propagation(Propagation::Foreground).counted([TTL_DELAY.elapsed(expires, now)])
+        Op::delete_unchanged(job).propagation(Propagation::Foreground).with_samples([TTL_DELAY.elapsed(expires, now)])
     })
 }
 
@@ -25,7 +25,7 @@ mod tests {
     use crate::testing::{at, object};
 
     #[test]
-    fn a_job_goes_when_its_time_is_up() {
+    fn a_job_is_deleted_when_its_ttl_expires() {
         let check = |ttl: Value, condition: &str, deletes: usize, again: Option<u64>| {
             let conditions = json!([{"type": condition, "status": "True", "lastTransitionTime": at(100).to_string()}]);
             let job =

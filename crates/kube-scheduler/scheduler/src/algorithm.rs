@@ -45,10 +45,10 @@ impl Algorithm {
         metrics: &Metrics,
     ) -> Outcome {
         let started = Instant::now();
-        let mut stages = metrics.stages(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
+        let mut stages = metrics.stage_timer(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
         let Decision { outcome, evaluated, feasible } =
             decide(profile, snapshot, pod, seed, Some(&mut self.cache), has_extenders, &mut stages);
-        metrics.algorithm(started.elapsed());
+        metrics.record_algorithm(started.elapsed());
         tracing::debug!(
             target: LOG_TARGET, pod = pod.key(), seed, evaluated, feasible, ?outcome,
             "scheduling cycle finished"
@@ -57,7 +57,7 @@ impl Algorithm {
             let outcome = record::describe(&outcome);
             let record =
                 || Record { outcome, seed, is_shared: has_extenders, pod: pod.clone(), snapshot: snapshot.clone() };
-            if !records.keep(started, record) {
+            if !records.try_record(started, record) {
                 tracing::info!(
                     target: LOG_TARGET, pod = pod.key(),
                     "scheduling decision not recorded: recording limit reached"

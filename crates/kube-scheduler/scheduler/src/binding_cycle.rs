@@ -8,7 +8,7 @@ use client::recorder::Type;
 
 use crate::core::Binding;
 use crate::report::Report;
-use crate::writer::{Bound, Writer};
+use crate::writer::{BindResult, Writer};
 
 /// `RUST_LOG` filters and log queries select these lines by this name.
 const LOG_TARGET: &str = "scheduler::writer";
@@ -18,25 +18,25 @@ const MAX_READ_DELAY: Duration = Duration::from_secs(10);
 
 impl Writer {
     /// Runs `preBind` and `bind`, and reports a failure on the pod.
-    pub async fn bind(&self, binding: &Binding) -> Bound {
+    pub async fn bind(&self, binding: &Binding) -> BindResult {
         match self.try_bind(binding).await {
             Ok(bound) => bound,
-            Err(why) => Box::pin(self.binding_failed(binding, &why)).await,
+            Err(error) => Box::pin(self.binding_failed(binding, &error)).await,
         }
     }
 
-    async fn try_bind(&self, binding: &Binding) -> Result<Bound, String> {
+    async fn try_bind(&self, binding: &Binding) -> Result<BindResult, String> {
         for binder in &binding.binders.pre_bind {
             if let Some(requests) = binder.pre_bind(self, binding) {
-                requests.await.map_err(|why| format!("running PreBind plugin {:?}: {why}", binder.name()))?;
+                requests.await.map_err(|error| format!("running PreBind plugin {:?}: {error}", binder.name()))?;
             }
         }
         if let Some(outcome) = self.extenders.bind_pod(&binding.pod, &binding.node).await {
-            return outcome.map(|()| Bound::Yes);
+            return outcome.map(|()| BindResult::Bound);
         }
         let first = binding.binders.bind.iter().find_map(|binder| Some((binder.name(), binder.bind(self, binding)?)));
         let (name, requests) = first.ok_or("no Bind plugin handled the pod")?;
-        requests.await.map_err(|why| format!("running Bind plugin {name:?}: {why}"))
+        requests.await.map_err(|error| format!("running Bind plugin {name:?}: {error}"))
     }
 
     /// Records the Scheduled event and runs `postBind`.
@@ -58,34 +58,34 @@ impl Writer {
     }
 
     /// Reads the pod to learn whether a failed binding request took effect. Returns `None` if the pod has no node.
-    async fn outcome(&self, binding: &Binding) -> kube::Result<Option<Bound>> {
+    async fn read_binding_result(&self, binding: &Binding) -> kube::Result<Option<BindResult>> {
         let pod = &binding.pod;
-        let Some(live) = self.pods(pod).get_opt(&pod.name).await? else { return Ok(Some(Bound::Gone)) };
+        let Some(live) = self.pods(pod).get_opt(&pod.name).await? else { return Ok(Some(BindResult::Gone)) };
         let node = live.spec.and_then(|spec| spec.node_name).unwrap_or_default();
         Ok(match () {
-            () if live.metadata.uid.as_deref() != Some(&*pod.uid) => Some(Bound::Gone),
+            () if live.metadata.uid.as_deref() != Some(&*pod.uid) => Some(BindResult::Gone),
             () if node.is_empty() => None,
-            () if node == *binding.node => Some(Bound::Yes),
-            () => Some(Bound::Gone),
+            () if node == *binding.node => Some(BindResult::Bound),
+            () => Some(BindResult::Gone),
         })
     }
 
-    async fn binding_failed(&self, binding: &Binding, error: &str) -> Bound {
+    async fn binding_failed(&self, binding: &Binding, error: &str) -> BindResult {
         let pod = &binding.pod;
         tracing::warn!(target: LOG_TARGET, pod = pod.key(), node = %binding.node, error, "failed to bind pod to node");
         // The API server may have stored the binding, so the pod stays assumed while the server is unreachable.
-        let (mut outcome, mut pause) = (self.outcome(binding).await, FIRST_READ_DELAY);
-        while outcome.is_err() && pause < MAX_READ_DELAY {
-            tokio::time::sleep(pause).await;
-            (outcome, pause) = (self.outcome(binding).await, pause * 2);
+        let (mut outcome, mut delay) = (self.read_binding_result(binding).await, FIRST_READ_DELAY);
+        while outcome.is_err() && delay < MAX_READ_DELAY {
+            tokio::time::sleep(delay).await;
+            (outcome, delay) = (self.read_binding_result(binding).await, delay * 2);
         }
         match outcome {
             Ok(None) => {}
             Ok(Some(outcome)) => return outcome,
             // The pod's state is unknown, so its status is left unchanged.
-            Err(_) => return Bound::No,
+            Err(_) => return BindResult::Failed,
         }
         self.report(&Report::clearing_nomination(pod.clone(), "SchedulerError", error.to_owned())).await;
-        Bound::No
+        BindResult::Failed
     }
 }

@@ -23,7 +23,7 @@ const DEFAULT_BURST: i64 = 100;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct File {
+pub struct ConfigFile {
     #[serde(rename = "apiVersion")]
     _api_version: String,
     #[serde(rename = "kind")]
@@ -35,7 +35,7 @@ pub struct File {
     percentage_of_nodes_to_score: Option<i64>,
     pod_initial_backoff_seconds: u64,
     pod_max_backoff_seconds: u64,
-    profiles: Vec<FileProfile>,
+    profiles: Vec<ProfileSection>,
     extenders: Vec<ExtenderConfig>,
     enable_profiling: Option<bool>,
     enable_contention_profiling: Option<bool>,
@@ -69,23 +69,23 @@ struct ClientConnection {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct FileProfile {
+struct ProfileSection {
     scheduler_name: Option<String>,
     percentage_of_nodes_to_score: Option<i64>,
-    plugins: BTreeMap<String, FilePluginSet>,
+    plugins: BTreeMap<String, PluginSetSection>,
     plugin_config: Vec<PluginConfig>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct FilePluginSet {
-    enabled: Vec<FilePlugin>,
-    disabled: Vec<FilePlugin>,
+struct PluginSetSection {
+    enabled: Vec<PluginEntry>,
+    disabled: Vec<PluginEntry>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FilePlugin {
+struct PluginEntry {
     name: String,
     weight: Option<i64>,
 }
@@ -98,9 +98,9 @@ struct PluginConfig {
     args: Value,
 }
 
-impl Default for File {
+impl Default for ConfigFile {
     fn default() -> Self {
-        File {
+        ConfigFile {
             _api_version: API_VERSION.into(),
             _kind: KIND.into(),
             parallelism: None,
@@ -149,18 +149,18 @@ impl Config {
     /// Loads the configuration file, or the defaults if there is none.
     pub fn load(path: Option<&Path>, features: Features) -> anyhow::Result<Self> {
         match path {
-            None => File::default().check(features),
+            None => ConfigFile::default().check(features),
             Some(path) => {
-                let file: File = daemon::config::load(path, API_VERSION, KIND)?;
+                let file: ConfigFile = daemon::config::load(path, API_VERSION, KIND)?;
                 file.check(features).with_context(|| format!("invalid configuration file {}", path.display()))
             }
         }
     }
 }
 
-impl File {
+impl ConfigFile {
     fn check(mut self, features: Features) -> anyhow::Result<Config> {
-        self.leader_election.fill_in();
+        self.leader_election.apply_defaults();
         extender::check(&self.extenders)?;
         let ignored: Vec<&str> = self.extenders.iter().flat_map(ExtenderConfig::ignored_resources).collect();
         ensure!(self.parallelism.is_none_or(|p| p > 0), "parallelism: Invalid value: must be greater than zero");
@@ -172,12 +172,12 @@ impl File {
         );
         self.leader_election.check()?;
         self.warn_about_ignored_fields();
-        let percentage = percentage(self.percentage_of_nodes_to_score)?;
+        let percentage = validate_percentage(self.percentage_of_nodes_to_score)?;
         let rate = self.client_connection.rate()?;
         Ok(Config {
             kubeconfig: self.client_connection.kubeconfig.filter(|path| !path.as_os_str().is_empty()),
             leader_election: self.leader_election,
-            profiles: profiles(&self.profiles, percentage, &ignored, features)?,
+            profiles: build_profiles(&self.profiles, percentage, &ignored, features)?,
             extenders: self.extenders.clone(),
             backoff: Backoff { initial: Duration::from_secs(initial), max: Duration::from_secs(max) },
             rate,
@@ -205,19 +205,19 @@ impl File {
 
 impl LeaderElection {
     /// Replaces zero values with defaults, because Go writes zeros for unset fields.
-    fn fill_in(&mut self) {
-        fn fill<T: Default + PartialEq>(field: &mut T, usual: T) {
+    fn apply_defaults(&mut self) {
+        fn fill<T: Default + PartialEq>(field: &mut T, default: T) {
             if *field == T::default() {
-                *field = usual;
+                *field = default;
             }
         }
-        let usual = Self::default();
-        fill(&mut self.lease_duration, usual.lease_duration);
-        fill(&mut self.renew_deadline, usual.renew_deadline);
-        fill(&mut self.retry_period, usual.retry_period);
-        fill(&mut self.resource_lock, usual.resource_lock);
-        fill(&mut self.resource_name, usual.resource_name);
-        fill(&mut self.resource_namespace, usual.resource_namespace);
+        let default = Self::default();
+        fill(&mut self.lease_duration, default.lease_duration);
+        fill(&mut self.renew_deadline, default.renew_deadline);
+        fill(&mut self.retry_period, default.retry_period);
+        fill(&mut self.resource_lock, default.resource_lock);
+        fill(&mut self.resource_name, default.resource_name);
+        fill(&mut self.resource_namespace, default.resource_namespace);
     }
 
     pub fn check(&self) -> anyhow::Result<()> {
@@ -250,36 +250,36 @@ impl ClientConnection {
     }
 }
 
-fn percentage(given: Option<i64>) -> anyhow::Result<Option<u8>> {
+fn validate_percentage(given: Option<i64>) -> anyhow::Result<Option<u8>> {
     given
         .map(|p| u8::try_from(p).ok().filter(|p| *p <= 100))
         .map(|p| p.context("percentageOfNodesToScore: Invalid value: not in valid range [0-100]"))
         .transpose()
 }
 
-fn profiles(
-    given: &[FileProfile],
+fn build_profiles(
+    given: &[ProfileSection],
     common: Option<u8>,
     ignored: &[&str],
     features: Features,
 ) -> anyhow::Result<Vec<Profile>> {
     if given.is_empty() {
         let mut config = ProfileConfig { percentage_of_nodes_to_score: common, ..ProfileConfig::default() };
-        ignore(&mut config, ignored);
+        ignore_resources(&mut config, ignored);
         return Ok(vec![Profile::with_features(&config, features)?]);
     }
     let mut profiles: Vec<Profile> = Vec::new();
     for (i, file) in given.iter().enumerate() {
-        let mut config = file.read(common).with_context(|| format!("profiles[{i}]"))?;
-        ignore(&mut config, ignored);
+        let mut config = file.to_profile_config(common).with_context(|| format!("profiles[{i}]"))?;
+        ignore_resources(&mut config, ignored);
         let profile = Profile::with_features(&config, features)?;
         let is_named = file.scheduler_name.as_ref().map_or(given.len() == 1, |name| !name.is_empty());
         ensure!(is_named, "profiles[{i}].schedulerName: Required value");
-        let twice = profiles.iter().any(|p| p.scheduler_name == profile.scheduler_name);
-        ensure!(!twice, "profiles[{i}].schedulerName: Duplicate value: {:?}", profile.scheduler_name);
-        let is_alike = profiles.iter().all(|p| p.queue_sort().name == profile.queue_sort().name);
+        let is_duplicate = profiles.iter().any(|p| p.scheduler_name == profile.scheduler_name);
+        ensure!(!is_duplicate, "profiles[{i}].schedulerName: Duplicate value: {:?}", profile.scheduler_name);
+        let has_same_queue_sort = profiles.iter().all(|p| p.queue_sort().name == profile.queue_sort().name);
         ensure!(
-            is_alike,
+            has_same_queue_sort,
             "profiles[{i}].plugins.queueSort: Invalid value: queueSort must be the same for all profiles"
         );
         profiles.push(profile);
@@ -288,7 +288,7 @@ fn profiles(
 }
 
 /// Makes NodeResourcesFit ignore the resources that extenders manage.
-fn ignore(config: &mut ProfileConfig, resources: &[&str]) {
+fn ignore_resources(config: &mut ProfileConfig, resources: &[&str]) {
     if resources.is_empty() {
         return;
     }
@@ -300,15 +300,15 @@ fn ignore(config: &mut ProfileConfig, resources: &[&str]) {
     args["ignoredResources"] = known.into_iter().chain(resources.iter().map(|name| (*name).into())).collect();
 }
 
-impl FileProfile {
-    fn read(&self, common: Option<u8>) -> anyhow::Result<ProfileConfig> {
+impl ProfileSection {
+    fn to_profile_config(&self, common: Option<u8>) -> anyhow::Result<ProfileConfig> {
         let mut config = ProfileConfig {
             scheduler_name: self.scheduler_name.clone(),
-            percentage_of_nodes_to_score: percentage(self.percentage_of_nodes_to_score)?.or(common),
+            percentage_of_nodes_to_score: validate_percentage(self.percentage_of_nodes_to_score)?.or(common),
             ..ProfileConfig::default()
         };
         for (point, set) in &self.plugins {
-            let set = set.read();
+            let set = set.to_plugin_set();
             match (point.as_str(), Point::named(point)) {
                 (_, Some(point)) => drop(config.points.insert(point, set)),
                 ("multiPoint", _) => config.multi_point = set,
@@ -321,11 +321,11 @@ impl FileProfile {
                 (other, _) => bail!("plugins: unknown extension point {other:?}"),
             }
         }
-        plugin_sets::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.read())).collect())?;
+        plugin_sets::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.to_plugin_set())).collect())?;
         for plugin in &self.plugin_config {
             plugin.check()?;
-            let twice = config.args.insert(plugin.name.clone(), plugin.args.clone()).is_some();
-            ensure!(!twice, "pluginConfig: Duplicate value: {:?}", plugin.name);
+            let is_duplicate = config.args.insert(plugin.name.clone(), plugin.args.clone()).is_some();
+            ensure!(!is_duplicate, "pluginConfig: Duplicate value: {:?}", plugin.name);
         }
         Ok(config)
     }
@@ -340,8 +340,8 @@ impl PluginConfig {
     }
 }
 
-impl FilePluginSet {
-    fn read(&self) -> PluginSet {
+impl PluginSetSection {
+    fn to_plugin_set(&self) -> PluginSet {
         PluginSet {
             enabled: self.enabled.iter().map(|p| (p.name.clone(), p.weight)).collect(),
             disabled: self.disabled.iter().map(|p| p.name.clone()).collect(),
@@ -355,7 +355,7 @@ mod tests {
 
     fn load(text: &str) -> anyhow::Result<Config> {
         let text = format!("apiVersion: {API_VERSION}\nkind: {KIND}\n{text}");
-        daemon::config::yaml::<File>(&text)?.check(Features::DEFAULT)
+        daemon::config::yaml::<ConfigFile>(&text)?.check(Features::DEFAULT)
     }
 
     #[test]
@@ -434,7 +434,7 @@ profiles:
     }
 
     #[test]
-    fn a_switch_that_cannot_work_is_refused() {
+    fn inconsistent_plugin_sets_are_rejected() {
         for (plugins, expected) in [
             ("multiPoint: {disabled: [{name: '*'}]}", "only one queue sort plugin required"),
             ("preFilter: {disabled: [{name: NodePorts}]}", "enabled at filter"),

@@ -1,7 +1,7 @@
 //! The scheduler's state and decisions, without IO.
 //!
 //! Informer events enter through the `*_changed` and `*_deleted` methods. [`Core::step`] runs one scheduling cycle and
-//! returns an [`Effect`], which the caller carries out. Its result comes back through the method that the variant
+//! returns an [`Effect`], which the caller executes. Its result comes back through the method that the variant
 //! names.
 //!
 //! [`Core`] only coordinates. Each of its fields owns one kind of state and does not depend on `Core`. Its methods are
@@ -34,7 +34,7 @@ use crate::extender::ExtenderConfig;
 use crate::metrics::Metrics;
 use crate::pod_groups::Groups;
 use crate::profiles::Profiles;
-use crate::queue::{Backoff, Order, Queue};
+use crate::queue::{Backoff, Queue, QueueSort};
 use crate::records::Records;
 use crate::volumes::AssumedPvcs;
 use crate::waiting_pods::WaitingPods;
@@ -62,9 +62,9 @@ pub struct Core {
 impl Core {
     /// The first profile's `queueSort` plugin orders the queue. `seed` is the seed of the first scheduling cycle.
     pub fn new(profiles: Vec<Profile>, backoff: Backoff, seed: u64, metrics: Metrics) -> Self {
-        let order = profiles.first().map(|profile| Order(profile.queue_sort().plugin.clone()));
+        let order = profiles.first().map(|profile| QueueSort(profile.queue_sort().plugin.clone()));
         let mut queue = Queue::new(backoff, order.unwrap_or_default());
-        metrics.queue(&mut queue);
+        metrics.update_queue_gauges(&mut queue);
         let profiles = Profiles::new(profiles);
         Core {
             snapshot: Snapshot::default(),
@@ -118,19 +118,19 @@ impl Core {
         if let Some(effect) = self.next_group_status_update(now) {
             return Some(effect);
         }
-        let taken = self.next_pod(now)?;
-        let pod = &taken.pod;
+        let popped = self.next_pod(now)?;
+        let pod = &popped.pod;
         let effect =
             if let Some(error) = self.waiting_pods.volume_error(pod, &self.profiles, &self.snapshot.storage, now) {
-                Effect::Report(self.fail_volume_binding(taken.pod, &error, now))
+                Effect::Report(self.fail_volume_binding(popped.pod, &error, now))
             } else if self.groups.as_ref().is_some_and(|groups| groups.needs_group_cycle(pod, &self.cache)) {
-                self.schedule_group(taken, now)
+                self.schedule_group(popped, now)
             } else if let Some(node) = self.revalidate_reservation(pod, now) {
-                self.reserve_and_permit(node, taken, Instant::now(), now)
+                self.reserve_and_permit(node, popped, Instant::now(), now)
             } else {
-                self.schedule_one(taken, now)
+                self.schedule_one(popped, now)
             };
-        self.metrics.queue(&mut self.queue);
+        self.metrics.update_queue_gauges(&mut self.queue);
         Some(effect)
     }
 

@@ -16,7 +16,7 @@ pub struct ClaimWrites {
     pub pod: Arc<PodInfo>,
     pub steps: Vec<Step>,
     /// The reserved node, if every step only waits and no ResourceClaim is written.
-    pub waits_on: Option<Box<str>>,
+    pub awaited_node: Option<Box<str>>,
 }
 
 /// The result of one step.

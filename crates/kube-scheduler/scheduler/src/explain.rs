@@ -26,7 +26,7 @@ use crate::writer::error_message;
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pod's current node, if any, and the results of the plugins for every node.
-pub struct Explained {
+pub struct ExplainedPod {
     pub node: Option<String>,
     pub explanation: Explanation,
 }
@@ -37,15 +37,15 @@ pub async fn explain(
     config: Option<&Path>,
     namespace: &str,
     name: &str,
-) -> anyhow::Result<Explained> {
+) -> anyhow::Result<ExplainedPod> {
     let client = client::connect(kubeconfig, "kubeadm")?;
     // The scheduler's flags are not known here, so use the default feature gates of the API server's version.
     let version = client.apiserver_version().await.ok().and_then(|info| info.git_version.parse().ok());
     let features = Features::of(version.unwrap_or_default());
     let (file, config) = (config, Config::load(config, features)?);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let unread = |error| anyhow!("failed to get pod {namespace}/{name}: {}", error_message(&error));
-    let pod = PodInfo::new(&pods.get(name).await.map_err(unread)?);
+    let get_error = |error| anyhow!("failed to get pod {namespace}/{name}: {}", error_message(&error));
+    let pod = PodInfo::new(&pods.get(name).await.map_err(get_error)?);
     let shared = Shared::new(Core::new(
         Config::load(file, features)?.profiles,
         config.backoff,
@@ -53,7 +53,7 @@ pub async fn explain(
         Metrics::new(&Registry::default()),
     ));
     let token = CancellationToken::new();
-    let _stops = token.clone().drop_guard();
+    let _cancel_on_return = token.clone().drop_guard();
     let informers = informers::start(&client, &shared, features, &token);
     ensure!(
         tokio::time::timeout(LIST_TIMEOUT, informers.synced()).await.is_ok(),
@@ -61,10 +61,10 @@ pub async fn explain(
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
-    let mut explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod, None);
+    let mut explanation = scheduling::explain::explain(find_profile(&config, &pod)?, &snapshot, &pod, None);
     let (group, other_members) = group_of(&pod, &Api::namespaced(client, namespace), &pods).await?;
     explanation.anywhere.extend(unevaluated_reasons(&config, &pod, group.as_ref(), &other_members));
-    Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
+    Ok(ExplainedPod { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
 }
 
 /// Returns the pod's PodGroup and its other unfinished members.
@@ -117,17 +117,17 @@ pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Exp
         .with_context(|| format!("{} is not a scheduling decision recorded by this release", file.display()))?;
     let features = Features::DEFAULT.with(Gate::StorageCapacityScoring, record.snapshot.csi.scores_capacity);
     let config = Config::load(config, features)?;
-    let profile = profile(&config, &record.pod)?;
-    let (pod, then, now) = (record.pod.key(), &record.outcome, record.replay(profile));
+    let profile = find_profile(&config, &record.pod)?;
+    let (pod, recorded, now) = (record.pod.key(), &record.outcome, record.replay(profile));
     ensure!(
-        now == *then,
-        "recorded: {pod} {then}\nreplayed: {pod} {now}\npass the --config file that the scheduler used"
+        now == *recorded,
+        "recorded: {pod} {recorded}\nreplayed: {pod} {now}\npass the --config file that the scheduler used"
     );
     let explanation = scheduling::explain::explain(profile, &record.snapshot, &record.pod, Some(record.seed));
     Ok((format!("{pod} {now}"), explanation))
 }
 
-fn profile<'a>(config: &'a Config, pod: &PodInfo) -> anyhow::Result<&'a Profile> {
+fn find_profile<'a>(config: &'a Config, pod: &PodInfo) -> anyhow::Result<&'a Profile> {
     let profile = config.profiles.iter().find(|profile| profile.scheduler_name == pod.scheduler_name);
     profile.ok_or_else(|| {
         anyhow!("the pod uses scheduler {:?}, which matches no configured profile", &*pod.scheduler_name)

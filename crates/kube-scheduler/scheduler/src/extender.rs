@@ -21,7 +21,7 @@ use scheduling::{PodInfo, Rejection};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use nodes::{Choice, FilterRequest};
+use nodes::{FilterRequest, FilterResponse};
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -50,15 +50,15 @@ struct TlsConfig {
     key_file: Option<std::path::PathBuf>,
     ca_data: Option<ByteString>,
     cert_data: Option<ByteString>,
-    key_data: Option<Key>,
+    key_data: Option<PrivateKey>,
     insecure: bool,
     server_name: String,
 }
 
 #[derive(Clone, Deserialize)]
-struct Key(ByteString);
+struct PrivateKey(ByteString);
 
-impl std::fmt::Debug for Key {
+impl std::fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Key")
     }
@@ -77,8 +77,8 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
     for (at, one) in all.iter().enumerate() {
         let uri: http::Uri = one.url_prefix.parse().with_context(|| format!("extenders[{at}].urlPrefix"))?;
         ensure!(uri.authority().is_some(), "extenders[{at}].urlPrefix: Invalid value: must be an absolute URL");
-        let weighed = one.prioritize_verb.is_empty() || one.weight > 0;
-        ensure!(weighed, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
+        let has_weight = one.prioritize_verb.is_empty() || one.weight > 0;
+        ensure!(has_weight, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
         let is_contradictory = |tls: &TlsConfig| tls.insecure && (tls.ca_file.is_some() || tls.ca_data.is_some());
         ensure!(
             !one.is_https() || !one.tls_config.as_ref().is_some_and(is_contradictory),
@@ -161,7 +161,7 @@ impl ExtenderConfig {
 
 /// The response to `filter`. Like all responses, it is decoded after [`lowercase_keys`].
 #[derive(Debug, Default, Deserialize)]
-struct Filtered {
+struct FilterResult {
     nodes: Option<NodeList>,
     #[serde(rename = "nodenames")]
     node_names: Option<Vec<String>>,
@@ -186,8 +186,8 @@ struct Priority {
 }
 
 /// Converts field names to lower case, because extenders are written for Go's case-insensitive JSON decoder.
-fn lowercase_keys(answer: Value) -> Value {
-    match answer {
+fn lowercase_keys(response: Value) -> Value {
+    match response {
         Value::Object(fields) => fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
         Value::Array(items) => items.into_iter().map(lowercase_keys).collect(),
         other => other,
@@ -215,7 +215,7 @@ impl Extenders {
     /// Wraps each extender's client in `fence`, so that a scheduler that has lost its Lease cannot bind through an
     /// extender.
     #[must_use]
-    pub fn behind(&self, fence: impl Fn(Client) -> Client) -> Self {
+    pub fn map_clients(&self, fence: impl Fn(Client) -> Client) -> Self {
         let all = self.all.iter().map(|(config, client)| (config.clone(), fence(client.clone()))).collect();
         Self { client: self.client.clone(), all }
     }
@@ -227,21 +227,21 @@ impl Extenders {
     }
 
     /// Calls `filter` and then `prioritize` on every extender that is interested in the pod.
-    pub async fn choose(&self, asked: &FilterRequest) -> Choice {
-        self.weighed(asked).await.unwrap_or_else(|error| Choice::Failed(format!("{error:#}")))
+    pub async fn filter_nodes(&self, request: &FilterRequest) -> FilterResponse {
+        self.filter_and_prioritize(request).await.unwrap_or_else(|error| FilterResponse::Failed(format!("{error:#}")))
     }
 
-    async fn weighed(&self, asked: &FilterRequest) -> anyhow::Result<Choice> {
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &asked.pod.namespace);
-        let pod = pods.get(&asked.pod.name).await.context("failed to get the pod for the extender request")?;
-        let mut scores: BTreeMap<Arc<str>, i64> = asked.candidates.iter().map(|node| (node.clone(), 0)).collect();
+    async fn filter_and_prioritize(&self, request: &FilterRequest) -> anyhow::Result<FilterResponse> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &request.pod.namespace);
+        let pod = pods.get(&request.pod.name).await.context("failed to get the pod for the extender request")?;
+        let mut scores: BTreeMap<Arc<str>, i64> = request.candidates.iter().map(|node| (node.clone(), 0)).collect();
         let mut failed = BTreeMap::new();
-        let interested = || self.all.iter().filter(|(config, _)| config.is_interested(&asked.pod));
+        let interested = || self.all.iter().filter(|(config, _)| config.is_interested(&request.pod));
         for (config, client) in interested().filter(|(config, _)| !config.filter_verb.is_empty()) {
             let body = self.args(config, &pod, &scores).await?;
             match post(config, client, &config.filter_verb, &body)
                 .await
-                .and_then(|answer| fitting(answer, config.node_cache_capable))
+                .and_then(|response| parse_filter_result(response, config.node_cache_capable))
             {
                 Ok((fitting, why)) => {
                     scores.retain(|node, _| fitting.contains(&**node));
@@ -256,15 +256,15 @@ impl Extenders {
                 Err(error) => return Err(error),
             }
             if scores.is_empty() {
-                return Ok(Choice::Unfit(failed));
+                return Ok(FilterResponse::Unfit(failed));
             }
         }
         let has_choice = scores.len() > 1;
         for (config, client) in interested().filter(|(config, _)| has_choice && !config.prioritize_verb.is_empty()) {
             let body = self.args(config, &pod, &scores).await?;
-            let answer = post(config, client, &config.prioritize_verb, &body).await;
-            let priorities =
-                answer.and_then(|answer| Ok(serde_json::from_value::<Option<Vec<Priority>>>(lowercase_keys(answer))?));
+            let response = post(config, client, &config.prioritize_verb, &body).await;
+            let priorities = response
+                .and_then(|response| Ok(serde_json::from_value::<Option<Vec<Priority>>>(lowercase_keys(response))?));
             match priorities {
                 Ok(priorities) => priorities.into_iter().flatten().for_each(|priority| {
                     if let Some(score) = scores.get_mut(&*priority.host) {
@@ -281,7 +281,7 @@ impl Extenders {
                 }
             }
         }
-        Ok(Choice::Nodes(scores))
+        Ok(FilterResponse::Nodes(scores))
     }
 
     async fn args(&self, config: &ExtenderConfig, pod: &Pod, nodes: &BTreeMap<Arc<str>, i64>) -> anyhow::Result<Value> {
@@ -301,7 +301,7 @@ impl Extenders {
         let (config, client) = self.all.iter().find(|(config, _)| binds(config))?;
         let body = json!({"PodName": &*pod.name, "PodNamespace": &*pod.namespace, "PodUID": &*pod.uid, "Node": node});
         let bound = post(config, client, &config.bind_verb, &body).await.map_err(|error| format!("{error:#}"));
-        Some(bound.and_then(|answer| match lowercase_keys(answer)["error"].as_str() {
+        Some(bound.and_then(|response| match lowercase_keys(response)["error"].as_str() {
             Some(error) if !error.is_empty() => Err(error.to_owned()),
             _ => Ok(()),
         }))
@@ -314,19 +314,19 @@ async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value
         .body(serde_json::to_vec(body)?.into())?;
     let url = outbound::redacted(request.uri());
     let failed = || format!("failed {verb} with extender at URL {url}");
-    let answer = client.send(request).await.map_err(|error| match error {
+    let response = client.send(request).await.map_err(|error| match error {
         kube::Error::Service(cause) => anyhow::anyhow!("{}: {cause}", failed()),
         other => anyhow::Error::new(other).context(failed()),
     })?;
-    ensure!(answer.status() == http::StatusCode::OK, "{}, code {}", failed(), answer.status().as_u16());
-    serde_json::from_slice(&answer.into_body().collect_bytes().await.with_context(failed)?).with_context(failed)
+    ensure!(response.status() == http::StatusCode::OK, "{}, code {}", failed(), response.status().as_u16());
+    serde_json::from_slice(&response.into_body().collect_bytes().await.with_context(failed)?).with_context(failed)
 }
 
-type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);
+type FeasibleNodes = (BTreeSet<String>, BTreeMap<String, Rejection>);
 
 /// Returns the remaining nodes and the rejections. If the response has both node lists, the form of the request wins.
-fn fitting(answer: Value, by_name: bool) -> anyhow::Result<Fitting> {
-    let filtered: Filtered = serde_json::from_value(lowercase_keys(answer))?;
+fn parse_filter_result(response: Value, by_name: bool) -> anyhow::Result<FeasibleNodes> {
+    let filtered: FilterResult = serde_json::from_value(lowercase_keys(response))?;
     if let Some(error) = filtered.error.filter(|error| !error.is_empty()) {
         anyhow::bail!(error);
     }
@@ -347,25 +347,25 @@ mod tests {
     #[test]
     fn answers_are_read_in_any_case() {
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
-        let check = |answer: Value, expected: &[&str]| {
-            assert_eq!(fitting(answer, true).expect("an answer").0, names(expected));
+        let check = |response: Value, expected: &[&str]| {
+            assert_eq!(parse_filter_result(response, true).expect("an answer").0, names(expected));
         };
         check(json!({"NodeNames": ["a", "b"], "FailedNodes": {"c": "full"}, "Error": ""}), &["a", "b"]);
         check(json!({"nodenames": ["a"], "nodes": null, "failedNodes": null}), &["a"]);
         check(json!({"Nodes": {"items": [{"metadata": {"name": "n"}}]}}), &["n"]);
         check(json!({"Nodes": {"items": null}}), &[]);
-        assert!(fitting(json!({"Error": "broken"}), true).is_err());
+        assert!(parse_filter_result(json!({"Error": "broken"}), true).is_err());
         let both = json!({"Nodenames": ["a"], "NODES": {"items": [{"metadata": {"name": "b"}}]}});
         check(both.clone(), &["a"]);
-        assert_eq!(fitting(both, false).expect("an answer").0, names(&["b"]));
+        assert_eq!(parse_filter_result(both, false).expect("an answer").0, names(&["b"]));
     }
 
     #[tokio::test]
     async fn a_refusal_is_recognized_by_its_code() {
         let refuse = |_| async { http::Response::builder().status(500).body(kube::client::Body::from(b"{}".to_vec())) };
         let config = ExtenderConfig { url_prefix: "http://e/".into(), ..ExtenderConfig::default() };
-        let answer = post(&config, &Client::new(tower::service_fn(refuse), "default"), "filter", &json!({})).await;
-        let said = format!("{:#}", answer.expect_err("refused"));
+        let response = post(&config, &Client::new(tower::service_fn(refuse), "default"), "filter", &json!({})).await;
+        let said = format!("{:#}", response.expect_err("refused"));
         assert_eq!(said, "failed filter with extender at URL http://e/filter, code 500");
     }
 
@@ -378,7 +378,8 @@ mod tests {
         for has_lapsed in [false, true] {
             let open = Extenders { client: client.clone(), all: vec![(ExtenderConfig::default(), client.clone())] };
             let tenure = if has_lapsed { Tenure::until(tokio::time::Instant::now()) } else { Tenure::default() };
-            let (config, fenced) = open.behind(|client| crate::fencing::fenced(client, tenure.clone())).all.remove(0);
+            let (config, fenced) =
+                open.map_clients(|client| crate::fencing::fenced(client, tenure.clone())).all.remove(0);
             assert_eq!(post(&config, &fenced, "bind", &json!({})).await.is_err(), has_lapsed);
             assert!(fenced.request::<Value>(http::Request::new(Vec::new())).await.is_ok());
         }

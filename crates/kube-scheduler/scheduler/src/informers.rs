@@ -27,13 +27,13 @@ use crate::objects::{DisruptionBudget, Namespace, Node, Pod, Reduced, Service, W
 use crate::scheduler::{Shared, now};
 
 /// The field selector that excludes finished pods, which use no resources.
-pub(crate) const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
+pub(crate) const UNFINISHED_PODS_SELECTOR: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
 /// Calls [`Informer::catch_up`]. The informer runs whether or not this is called.
-type CatchUp = Box<dyn Fn(u64) -> futures::future::BoxFuture<'static, ()> + Send + Sync>;
+type CatchUpFn = Box<dyn Fn(u64) -> futures::future::BoxFuture<'static, ()> + Send + Sync>;
 
 /// The informers that must be synced before the first scheduling cycle.
-pub struct Informers(Vec<CatchUp>);
+pub struct Informers(Vec<CatchUpFn>);
 
 impl Informers {
     pub async fn synced(&self) {
@@ -62,21 +62,22 @@ impl<T> Update<'_, T> {
     }
 }
 
-struct Starter<'a> {
+struct InformerFactory<'a> {
     client: &'a kube::Client,
     shared: &'a Arc<Shared>,
     token: &'a CancellationToken,
 }
 
-impl Starter<'_> {
+impl InformerFactory<'_> {
     fn start<T: Reduced>(
         &self,
         config: watcher::Config,
         apply: impl Fn(&mut Core, Update<'_, T>) + Send + Sync + 'static,
-    ) -> CatchUp {
+    ) -> CatchUpFn {
         let api = Api::<Watched<T>>::all_with(self.client.clone(), &());
         let shared = self.shared.clone();
-        let [added, updated, deleted] = shared.core.lock().metrics.changes(&<Watched<T> as kube::Resource>::kind(&()));
+        let [added, updated, deleted] =
+            shared.core.lock().metrics.event_histograms(&<Watched<T> as kube::Resource>::kind(&()));
         let builder = Informer::builder(api, config).on_change(move |change| {
             let begun = std::time::Instant::now();
             let (old, new, duration) = match change {
@@ -96,20 +97,20 @@ impl Starter<'_> {
     }
 
     /// Watches DeviceTaintRules. Scheduling does not wait for them while the API server's gate is off.
-    fn taint_rules(&self) -> CatchUp {
+    fn start_taint_rules(&self) -> CatchUpFn {
         let catch_up = self.start(watcher::Config::default(), taint_rule_changed);
         let api = Api::<Watched<Whole<DeviceTaintRule>>>::all_with(self.client.clone(), &());
         Box::new(move |revision| {
             let (caught_up, api) = (catch_up(revision), api.clone());
             Box::pin(async move {
-                tokio::select! { biased; () = caught_up => {}, () = not_served(&api) => {} }
+                tokio::select! { biased; () = caught_up => {}, () = wait_until_not_served(&api) => {} }
             })
         })
     }
 }
 
 /// Returns once a list is refused. With its gate off, an API server neither serves the kind nor grants access to it.
-async fn not_served(api: &Api<Watched<Whole<DeviceTaintRule>>>) {
+async fn wait_until_not_served(api: &Api<Watched<Whole<DeviceTaintRule>>>) {
     const PERIOD: Duration = Duration::from_millis(500);
     loop {
         tokio::time::sleep(PERIOD).await;
@@ -128,33 +129,33 @@ async fn not_served(api: &Api<Watched<Whole<DeviceTaintRule>>>) {
 pub fn start(client: &kube::Client, shared: &Arc<Shared>, features: Features, token: &CancellationToken) -> Informers {
     let requires_drivers = features.is_on(Gate::VolumeLimitScaling);
     shared.core.lock().snapshot.csi.scores_capacity = features.is_on(Gate::StorageCapacityScoring);
-    let starter = Starter { client, shared, token };
-    let plain = watcher::Config::default;
+    let factory = InformerFactory { client, shared, token };
+    let unfiltered = watcher::Config::default;
     let mut all = vec![
-        starter.start(plain(), pdb_changed),
-        starter.start(plain(), move |core, update| csi_node_changed(core, update, requires_drivers)),
-        starter.start(plain(), attachment_changed),
-        starter.start(plain(), node_changed),
-        starter.start(plain().fields(UNFINISHED), pod_changed),
-        starter.start(plain(), namespace_changed),
-        starter.start(plain(), service_changed),
-        starter.start(plain(), workload_changed::<ReplicationController>),
-        starter.start(plain(), workload_changed::<ReplicaSet>),
-        starter.start(plain(), workload_changed::<StatefulSet>),
-        starter.start(plain(), pvc_changed),
-        starter.start(plain(), pv_changed),
-        starter.start(plain(), storage_class_changed),
-        starter.start(plain(), move |core, update| csi_driver_changed(core, update, requires_drivers)),
-        starter.start(plain(), capacity_changed),
-        starter.start(plain(), resource_claim_changed),
-        starter.start(plain(), resource_slice_changed),
-        starter.start(plain(), device_class_changed),
+        factory.start(unfiltered(), pdb_changed),
+        factory.start(unfiltered(), move |core, update| csi_node_changed(core, update, requires_drivers)),
+        factory.start(unfiltered(), attachment_changed),
+        factory.start(unfiltered(), node_changed),
+        factory.start(unfiltered().fields(UNFINISHED_PODS_SELECTOR), pod_changed),
+        factory.start(unfiltered(), namespace_changed),
+        factory.start(unfiltered(), service_changed),
+        factory.start(unfiltered(), workload_changed::<ReplicationController>),
+        factory.start(unfiltered(), workload_changed::<ReplicaSet>),
+        factory.start(unfiltered(), workload_changed::<StatefulSet>),
+        factory.start(unfiltered(), pvc_changed),
+        factory.start(unfiltered(), pv_changed),
+        factory.start(unfiltered(), storage_class_changed),
+        factory.start(unfiltered(), move |core, update| csi_driver_changed(core, update, requires_drivers)),
+        factory.start(unfiltered(), capacity_changed),
+        factory.start(unfiltered(), resource_claim_changed),
+        factory.start(unfiltered(), resource_slice_changed),
+        factory.start(unfiltered(), device_class_changed),
     ];
     if shared.core.lock().has_pod_groups() {
-        all.push(starter.start(plain(), pod_group_changed));
+        all.push(factory.start(unfiltered(), pod_group_changed));
     }
     if features.is_on(Gate::DRADeviceTaintRules) {
-        all.push(starter.taint_rules());
+        all.push(factory.start_taint_rules());
     }
     Informers(all)
 }

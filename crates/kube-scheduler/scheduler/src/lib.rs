@@ -1,4 +1,4 @@
-//! kube-scheduler: informers in, decisions by the pure `scheduling` crate, bindings out.
+//! kube-scheduler: watches the cluster, decides with the pure `scheduling` crate, and binds pods.
 //!
 //! [`core::Core`] coordinates the scheduling cycles, [`scheduler::run`] drives it, and [`writer::Writer`] sends the API
 //! requests. Only the leader runs the loop. A standby keeps its informers current.
@@ -78,14 +78,14 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
         Extenders::connect(&config.extenders, client.clone()).context("failed to set up scheduler extenders")?;
     let metrics = Metrics::new(health.metrics());
     let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics);
-    core.queue.flush_after(flags.pod_max_in_unschedulable_pods_duration);
+    core.queue.set_flush_period(flags.pod_max_in_unschedulable_pods_duration);
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics_collector::register(health.metrics(), &shared);
     pod_resources::serve(&health, kube::Api::all(client.clone()));
     let elect = config.leader_election.leader_elect;
-    let watches_at_once = !elect || !config.delay_cache_until_active;
-    if watches_at_once {
+    let starts_informers_now = !elect || !config.delay_cache_until_active;
+    if starts_informers_now {
         let seen = shared.clone();
         health.ready("informer-sync", move || {
             if seen.is_synced() { Ok(()) } else { Err("informer caches are not synced".into()) }
@@ -95,17 +95,17 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
     daemon::notify::ready();
 
     let rate = move || flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
-    let writers = writers(client.clone(), names, extenders, rate);
+    let writers = writer_factory(client.clone(), names, extenders, rate);
     let worker =
         Arc::new(Worker { client, shared, features, writers, token: token.clone(), informers: OnceLock::new() });
-    if watches_at_once {
-        worker.watch();
+    if starts_informers_now {
+        worker.start_informers();
     }
     if elect {
         let work = |tenure, leading| worker.take_over(tenure, leading);
-        contend(&worker.client, &config.leader_election, &flags.candidacy, &token, work).await;
+        run_with_leader_election(&worker.client, &config.leader_election, &flags.candidacy, &token, work).await;
     } else {
-        worker.work(0, Tenure::default(), token).await;
+        worker.run_scheduler(0, Tenure::default(), token).await;
     }
     daemon::notify::stopping();
     // Freeing the caches would take CPU time from a successor on the same host.
@@ -114,27 +114,27 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
 }
 
 /// Creates the writer for one leadership term.
-type Writers = Box<dyn Fn(Tenure) -> Writer + Send + Sync>;
+type WriterFactory = Box<dyn Fn(Tenure) -> Writer + Send + Sync>;
 
-fn writers(
+fn writer_factory(
     client: kube::Client,
     names: Vec<String>,
     extenders: Extenders,
     rate: impl Fn() -> Option<Rate> + Send + Sync + 'static,
-) -> Writers {
+) -> WriterFactory {
     Box::new(move |tenure: Tenure| {
         let fence = |client| fenced(client, tenure.clone());
         // Events report what has already happened, so they are still written after the term.
         let mut writer = Writer::new(client.clone(), names.iter().map(String::as_str), rate());
         writer.client = fence(client.clone());
-        writer.extenders = extenders.behind(fence);
+        writer.extenders = extenders.map_clients(fence);
         writer
     })
 }
 
 /// Runs `work` whenever this instance holds the Lease. Losing it stops the work but not the process, and the informers
 /// keep running.
-async fn contend<F: Future<Output = ()> + Send>(
+async fn run_with_leader_election<F: Future<Output = ()> + Send>(
     client: &kube::Client,
     config: &LeaderElection,
     candidacy: &leader::candidate::Args,
@@ -153,7 +153,8 @@ async fn contend<F: Future<Output = ()> + Send>(
         tenure: Tenure::default(),
     };
     while !token.is_cancelled() {
-        // Each term has its own tenure, which stays lapsed, so that one term's decisions are never written in the next.
+        // Each leadership term gets its own `Tenure`, which stays expired once it ends, so that decisions of one term
+        // are never written in the next.
         let tenure = Tenure::default();
         let term = Election { tenure: tenure.clone(), ..election.clone() };
         let lead = |leading| work(tenure, leading);
@@ -166,7 +167,7 @@ struct Worker {
     client: kube::Client,
     shared: Arc<Shared>,
     features: features::Features,
-    writers: Writers,
+    writers: WriterFactory,
     token: CancellationToken,
     informers: OnceLock<Arc<Informers>>,
 }
@@ -174,17 +175,17 @@ struct Worker {
 impl Worker {
     async fn take_over(&self, tenure: Tenure, leading: CancellationToken) {
         // Wait for the previous leader's bindings, or their capacity would be assigned again.
-        self.work(client::informer::LATEST, tenure, leading).await;
+        self.run_scheduler(client::informer::LATEST, tenure, leading).await;
     }
 
-    async fn work(&self, revision: u64, tenure: Tenure, leading: CancellationToken) {
-        if leading.run_until_cancelled(self.watch().catch_up(revision)).await.is_some() {
+    async fn run_scheduler(&self, revision: u64, tenure: Tenure, leading: CancellationToken) {
+        if leading.run_until_cancelled(self.start_informers().catch_up(revision)).await.is_some() {
             scheduler::run(self.shared.clone(), Arc::new((self.writers)(tenure)), leading).await;
         }
     }
 
     /// Starts the informers on the first call.
-    fn watch(&self) -> &Informers {
+    fn start_informers(&self) -> &Informers {
         self.informers.get_or_init(|| {
             let informers = Arc::new(informers::start(&self.client, &self.shared, self.features, &self.token));
             let (shared, started) = (self.shared.clone(), informers.clone());
@@ -225,12 +226,18 @@ mod tests {
             leading.cancelled().await;
             IS_DOWN.store(false, Ordering::Relaxed);
         };
-        contend(&kube::Client::new(service, "default"), &LeaderElection::default(), &Default::default(), token, work)
-            .await;
+        run_with_leader_election(
+            &kube::Client::new(service, "default"),
+            &LeaderElection::default(),
+            &Default::default(),
+            token,
+            work,
+        )
+        .await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_hangs_is_called_off_with_the_lease() {
+    async fn a_hanging_write_is_cancelled_when_the_lease_is_lost() {
         static IS_DOWN: AtomicBool = AtomicBool::new(false);
         let service = tower::service_fn(|request: http::Request<Body>| async move {
             if request.uri() == "/hangs" {
@@ -249,6 +256,6 @@ mod tests {
             assert!(timeout(config.renew_deadline, write).await.is_ok_and(|answer| answer.is_err()));
             token.cancel();
         };
-        contend(client, config, &Default::default(), token, work).await;
+        run_with_leader_election(client, config, &Default::default(), token, work).await;
     }
 }

@@ -11,7 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Metric;
 use scheduling::schedule::Stage;
 
-use crate::queue::{Place, Queue, Taken};
+use crate::queue::{Popped, Queue, State};
 
 type Labels<const N: usize> = [(&'static str, String); N];
 
@@ -45,13 +45,13 @@ pub struct Metrics {
     permit_wait: Family<Labels<1>, Histogram>,
     hint_duration: Family<[(&'static str, &'static str); 3], Histogram>,
     after_flush: Counter,
-    claims_made: Family<Labels<1>, Counter>,
-    preparations: Family<Labels<3>, Counter>,
-    preparation_duration: Family<Labels<3>, Histogram>,
+    claim_creations: Family<Labels<1>, Counter>,
+    device_waits: Family<Labels<3>, Counter>,
+    device_wait_duration: Family<Labels<3>, Histogram>,
     tasks: Family<Labels<1>, Gauge>,
 
     /// The series of `scheduler_pending_pods`, kept here because they are set in every cycle.
-    places: [(Place, Gauge); 4],
+    queue_gauges: [(State, Gauge); 4],
     incoming: Family<Labels<2>, Counter>,
 }
 
@@ -65,6 +65,10 @@ fn point_buckets() -> Histogram {
 
 fn plugin_buckets() -> Histogram {
     Histogram::new(exponential_buckets(1e-5, 1.5, 20))
+}
+
+fn device_buckets() -> Histogram {
+    Histogram::new(exponential_buckets(0.1, 2.0, 14))
 }
 
 fn sli_buckets() -> Histogram {
@@ -82,7 +86,7 @@ impl Metrics {
     pub fn new(registry: &Registry) -> Self {
         let pending: Family<Labels<1>, Gauge> =
             register(registry, "pending_pods", Family::default(), "Number of pending pods, by the queue type");
-        let places = [Place::Active, Place::Backoff, Place::Unschedulable, Place::Gated]
+        let queue_gauges = [State::Active, State::Backoff, State::Unschedulable, State::Gated]
             .map(|place| (place, pending.get_or_create_owned(&[("queue", queue_name(place).to_owned())])));
         Metrics {
             attempts: register(registry, "schedule_attempts", Family::default(),
@@ -126,63 +130,65 @@ impl Metrics {
                 "Queueing hint duration in seconds, sampled for the first waiting pod per event"),
             after_flush: register(registry, "pod_scheduled_after_flush", Counter::default(),
                 "Number of pods scheduled after a periodic queue flush rather than a queueing hint"),
-            claims_made: register(registry, "resourceclaim_creates", Family::default(),
+            claim_creations: register(registry, "resourceclaim_creates", Family::default(),
                 "Number of ResourceClaim creations for extended resources"),
-            preparations: register(registry, "dra_bindingconditions_allocations", Family::default(),
+            device_waits: register(registry, "dra_bindingconditions_allocations", Family::default(),
                 "Number of device allocations that waited for binding conditions"),
-            preparation_duration: register(registry, "dra_bindingconditions_wait_duration_seconds", Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.1, 2.0, 14))),
+            device_wait_duration: register(registry, "dra_bindingconditions_wait_duration_seconds", Family::new_with_constructor(device_buckets),
                 "Seconds spent waiting for device binding conditions"),
             tasks: register(registry, "goroutines", Family::default(),
                 "Number of running tasks that write scheduling results, such as bindings"),
             incoming: register(registry, "queue_incoming_pods", Family::default(),
                 "Number of pods added to scheduling queues by event and queue type"),
-            places,
+            queue_gauges,
         }
     }
 
-    pub fn attempt(&self, result: &str, profile: &str, elapsed: Duration) {
+    pub fn record_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
         let labels = [("result", result.to_owned()), ("profile", profile.to_owned())];
         self.attempts.get_or_create(&labels).inc();
         self.attempt_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn group_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
+    pub fn record_group_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
         let labels = [("profile", profile.to_owned()), ("result", result.to_owned())];
         self.group_attempts.get_or_create(&labels).inc();
         self.group_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn group_algorithm(&self, elapsed: Duration) {
+    pub fn record_group_algorithm(&self, elapsed: Duration) {
         self.group_algorithm.observe(elapsed.as_secs_f64());
     }
 
-    pub fn permit(&self, result: &str, waited: Duration) {
+    pub fn record_permit_wait(&self, result: &str, waited: Duration) {
         self.permit_wait.get_or_create(&[("result", result.to_owned())]).observe(waited.as_secs_f64());
     }
 
     /// Runs and times a plugin's queueing hint, and returns its result.
-    pub fn hint(&self, plugin: &'static str, event: &'static str, ask: impl Fn(&'static str) -> bool) -> bool {
-        let (begun, wakes) = (Instant::now(), ask(plugin));
-        let labels = [("event", event), ("hint", if wakes { "Queue" } else { "QueueSkip" }), ("plugin", plugin)];
+    pub fn time_hint(&self, plugin: &'static str, event: &'static str, ask: impl Fn(&'static str) -> bool) -> bool {
+        let (begun, requeues) = (Instant::now(), ask(plugin));
+        let labels = [("event", event), ("hint", if requeues { "Queue" } else { "QueueSkip" }), ("plugin", plugin)];
         self.hint_duration.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
-        wakes
+        requeues
     }
 
-    pub fn claim_made(&self, is_made: bool) {
-        self.claims_made.get_or_create(&[("status", if is_made { "success" } else { "failure" }.to_owned())]).inc();
+    pub fn record_claim_creation(&self, succeeded: bool) {
+        self.claim_creations
+            .get_or_create(&[("status", if succeeded { "success" } else { "failure" }.to_owned())])
+            .inc();
     }
 
-    pub fn prepared(&self, profile: &str, driver: &str, status: &str, waited: Duration) {
+    pub fn record_device_wait(&self, profile: &str, driver: &str, status: &str, waited: Duration) {
         let labels = [("driver", driver.to_owned()), ("profile", profile.to_owned()), ("status", status.to_owned())];
-        self.preparations.get_or_create(&labels).inc();
-        self.preparation_duration.get_or_create(&labels).observe(waited.as_secs_f64());
+        self.device_waits.get_or_create(&labels).inc();
+        self.device_wait_duration.get_or_create(&labels).observe(waited.as_secs_f64());
     }
 
-    pub fn algorithm(&self, elapsed: Duration) {
+    pub fn record_algorithm(&self, elapsed: Duration) {
         self.algorithm_duration.observe(elapsed.as_secs_f64());
     }
 
-    pub fn point(&self, point: &str, status: &str, profile: &str, elapsed: Duration) {
+    pub fn record_extension_point(&self, point: &str, status: &str, profile: &str, elapsed: Duration) {
         let labels = [("extension_point", point), ("profile", profile), ("status", status)];
         self.point_duration
             .get_or_create(&labels.map(|(name, value)| (name, value.to_owned())))
@@ -190,12 +196,12 @@ impl Metrics {
     }
 
     /// Returns the callback that times the stages of a scheduling cycle that starts now.
-    pub fn stages(&self, profile: &str, times_plugins: bool) -> impl FnMut(Stage) + use<'_> {
+    pub fn stage_timer(&self, profile: &str, times_plugins: bool) -> impl FnMut(Stage) + use<'_> {
         let mut run = PluginRun { extension_point: "", plugin: "", profile: profile.to_owned() };
         let [mut point_begun, mut plugin_begun] = [Instant::now(); 2];
         move |Stage { point, plugin, status }| {
             let Some(plugin) = plugin else {
-                self.point(point, status, &run.profile, point_begun.elapsed());
+                self.record_extension_point(point, status, &run.profile, point_begun.elapsed());
                 [point_begun, plugin_begun] = [Instant::now(); 2];
                 return;
             };
@@ -215,33 +221,34 @@ impl Metrics {
     }
 
     /// Returns the event handling histograms of a kind, for additions, updates and deletions.
-    pub fn changes(&self, kind: &str) -> [Histogram; 3] {
+    pub fn event_histograms(&self, kind: &str) -> [Histogram; 3] {
         ["Add", "Update", "Delete"]
             .map(|how| self.event_duration.get_or_create_owned(&[("event", format!("{kind}{how}"))]))
     }
 
-    pub fn tasks(&self) -> Gauge {
+    pub fn running_tasks_gauge(&self) -> Gauge {
         self.tasks.get_or_create_owned(&[("operation", "binding".to_owned())])
     }
 
-    pub fn volumes_failed(&self) {
+    pub fn record_volume_error(&self) {
         self.volume_errors.get_or_create(&[("operation", "bind".to_owned())]).inc();
     }
 
-    pub fn evicted(&self, all: bool, elapsed: Duration) {
+    pub fn record_eviction(&self, all: bool, elapsed: Duration) {
         let labels = [("result", if all { "success" } else { "error" }.to_owned())];
         self.evictions.get_or_create(&labels).inc();
         self.eviction_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn scheduled(&self, taken: &Taken, now: Instant) {
-        self.after_flush.inc_by(taken.is_flushed.into());
-        self.attempts_per_pod.observe(f64::from(taken.attempts));
-        let attempts = [("attempts", if taken.attempts < 15 { taken.attempts.to_string() } else { "15+".to_owned() })];
-        self.sli_duration.get_or_create(&attempts).observe((now - taken.since).as_secs_f64());
+    pub fn record_scheduled(&self, popped: &Popped, now: Instant) {
+        self.after_flush.inc_by(popped.was_flushed.into());
+        self.attempts_per_pod.observe(f64::from(popped.attempts));
+        let attempts =
+            [("attempts", if popped.attempts < 15 { popped.attempts.to_string() } else { "15+".to_owned() })];
+        self.sli_duration.get_or_create(&attempts).observe((now - popped.since).as_secs_f64());
     }
 
-    pub fn preemption(&self, victims: usize) {
+    pub fn record_preemption(&self, victims: usize) {
         self.preemption_attempts.inc();
         if victims > 0 {
             self.preemption_victims.observe(victims as f64);
@@ -249,29 +256,29 @@ impl Metrics {
     }
 
     /// Counts pods that entered a queue because of `event`.
-    pub fn woken(&self, event: &str, places: &[Place]) {
-        for place in places {
+    pub fn record_incoming(&self, event: &str, queue_gauges: &[State]) {
+        for place in queue_gauges {
             // Upstream has a separate `gated` label only in `scheduler_pending_pods`.
-            let place = if *place == Place::Gated { Place::Unschedulable } else { *place };
+            let place = if *place == State::Gated { State::Unschedulable } else { *place };
             let labels = [("queue", queue_name(place).to_owned()), ("event", event.to_owned())];
             self.incoming.get_or_create(&labels).inc();
         }
     }
 
-    pub fn queue(&self, queue: &mut Queue) {
-        queue.uncounted.drain(..).for_each(|(event, place)| self.woken(event, &[place]));
-        for (place, gauge) in &self.places {
+    pub fn update_queue_gauges(&self, queue: &mut Queue) {
+        queue.unreported_moves.drain(..).for_each(|(event, place)| self.record_incoming(event, &[place]));
+        for (place, gauge) in &self.queue_gauges {
             gauge.set(queue.count(*place) as i64);
         }
     }
 }
 
-fn queue_name(place: Place) -> &'static str {
+fn queue_name(place: State) -> &'static str {
     match place {
-        Place::Active | Place::InFlight => "active",
-        Place::Backoff => "backoff",
-        Place::Unschedulable => "unschedulable",
-        Place::Gated => "gated",
+        State::Active | State::InFlight => "active",
+        State::Backoff => "backoff",
+        State::Unschedulable => "unschedulable",
+        State::Gated => "gated",
     }
 }
 
@@ -282,7 +289,7 @@ mod tests {
     #[test]
     fn a_gated_pod_comes_in_as_unschedulable() {
         let metrics = Metrics::new(&Registry::default());
-        metrics.woken("Add", &[Place::Gated]);
+        metrics.record_incoming("Add", &[State::Gated]);
         let labels = [("queue", "unschedulable".to_owned()), ("event", "Add".to_owned())];
         assert_eq!(metrics.incoming.get_or_create(&labels).get(), 1);
     }

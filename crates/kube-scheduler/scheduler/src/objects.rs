@@ -41,7 +41,7 @@ pub struct Watched<T> {
 
 impl<'de, T: Reduced> Deserialize<'de> for Watched<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, object) = T::reduce(client::skip_fields::decode(deserializer, unread)?);
+        let (metadata, object) = T::reduce(client::skip_fields::decode(deserializer, unused_fields)?);
         let metadata = ObjectMeta {
             name: metadata.name,
             namespace: metadata.namespace,
@@ -82,7 +82,7 @@ impl<T: Reduced> kube::Resource for Watched<T> {
 }
 
 /// Returns the large fields of a type that no plugin reads. Extenders get whole objects from the API server.
-fn unread(of: &str) -> &'static [&'static str] {
+fn unused_fields(of: &str) -> &'static [&'static str] {
     match of {
         "ObjectMeta" => &["managedFields"],
         "Container" => &["args", "command", "env", "livenessProbe", "readinessProbe", "startupProbe", "volumeMounts"],
@@ -102,28 +102,28 @@ impl Reduced for Pod {
 
     fn reduce(pod: core::Pod) -> (ObjectMeta, Self) {
         let mut info = PodInfo::new(&pod);
-        info.labels = shared(info.labels);
+        info.labels = intern_labels(info.labels);
         (pod.metadata, Pod(Arc::new(info)))
     }
 }
 
 /// Returns the equal labels of a recently received pod, if any, so that replicas hold one copy.
-fn shared(labels: Labels) -> Labels {
+fn intern_labels(labels: Labels) -> Labels {
     const SLOTS: usize = 2048;
     /// Bounds the memory that the labels of deleted pods can keep.
     const MAX_LABELS: usize = 32;
-    static RECENT: Mutex<[Option<Labels>; SLOTS]> = Mutex::new([const { None }; SLOTS]);
+    static RECENT_LABELS: Mutex<[Option<Labels>; SLOTS]> = Mutex::new([const { None }; SLOTS]);
     if labels.iter().count() > MAX_LABELS {
         return labels;
     }
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&labels);
-    match &mut RECENT.lock()[hash as usize % SLOTS] {
+    match &mut RECENT_LABELS.lock()[hash as usize % SLOTS] {
         Some(recent) if *recent == labels => recent.clone(),
         slot => slot.insert(labels).clone(),
     }
 }
 
-/// A Node, and its room for limited volumes.
+/// A Node, and the free space that it reports for size-limited local volumes.
 #[derive(Clone, Debug)]
 pub struct Node(pub Arc<NodeInfo>, pub Option<Report>);
 

@@ -74,7 +74,7 @@ impl Groups {
         queue: &Queue,
         now: Instant,
     ) -> Vec<Arc<PodInfo>> {
-        let affected = self.change(&key, queue, |group| {
+        let affected = self.update_group(&key, queue, |group| {
             let old = std::mem::replace(&mut group.object, object);
             let is_same = old.zip(group.object.as_ref()).is_some_and(|(old, new)| old.metadata.uid == new.metadata.uid);
             group.bound.retain(|_| is_same);
@@ -87,7 +87,7 @@ impl Groups {
     /// Adds a pod to its group or removes it. Returns the queued members whose gating must be evaluated again.
     pub(crate) fn set_member(&mut self, pod: &PodInfo, is_member: bool, queue: &Queue) -> Vec<Arc<PodInfo>> {
         let Some(key) = key_of(pod) else { return Vec::new() };
-        self.change(&key, queue, |group| {
+        self.update_group(&key, queue, |group| {
             if is_member {
                 group.members.insert(pod.uid.clone(), pod.scheduler_name.clone());
             } else {
@@ -96,12 +96,12 @@ impl Groups {
         })
     }
 
-    fn change(&mut self, key: &Key, queue: &Queue, change: impl FnOnce(&mut Group)) -> Vec<Arc<PodInfo>> {
-        let before = self.quorum(key);
+    fn update_group(&mut self, key: &Key, queue: &Queue, change: impl FnOnce(&mut Group)) -> Vec<Arc<PodInfo>> {
+        let before = self.min_count_if_complete(key);
         change(self.by_name.entry(key.clone()).or_default());
         let group = &self.by_name[key];
         let queued = group.members.keys().filter_map(|uid| queue.get(uid).cloned());
-        let affected = if self.quorum(key) == before { Vec::new() } else { queued.collect() };
+        let affected = if self.min_count_if_complete(key) == before { Vec::new() } else { queued.collect() };
         if group.object.is_none() && group.members.is_empty() {
             self.by_name.remove(key);
         }
@@ -116,7 +116,7 @@ impl Groups {
 
     /// Whether the pod is gated because its PodGroup is missing or has fewer than `minCount` members.
     pub(crate) fn is_incomplete(&self, pod: &PodInfo) -> bool {
-        key_of(pod).is_some_and(|key| self.quorum(&key).is_none())
+        key_of(pod).is_some_and(|key| self.min_count_if_complete(&key).is_none())
     }
 
     /// Whether the pod must be scheduled together with its group instead of individually.
@@ -139,12 +139,12 @@ impl Groups {
         let key = key_of(pod)?;
         let group = self.by_name.get(&key).filter(|group| group.object.is_some())?;
         // Members may have been deleted since the pod passed `preEnqueue`.
-        let quorum = self.quorum(&key).unwrap_or(usize::MAX);
+        let quorum = self.min_count_if_complete(&key).unwrap_or(usize::MAX);
         Some((group, quorum - group.members.keys().filter(|uid| cache.contains(uid)).take(quorum).count()))
     }
 
     /// Returns `minCount` if the PodGroup exists and has that many members.
-    fn quorum(&self, key: &Key) -> Option<usize> {
+    fn min_count_if_complete(&self, key: &Key) -> Option<usize> {
         self.min_count(key).filter(|count| self.by_name[key].members.len() >= *count)
     }
 
@@ -200,7 +200,7 @@ impl Groups {
         loop {
             let (key, _) = self.status_checks.extract_if(.., |_, at| *at <= now).next()?;
             let Some((count, group)) = self.min_count(&key).zip(self.by_name.get_mut(&key)) else { continue };
-            let is_bound = |uid: &str| cache.contains(uid) && queue.place(uid).is_none();
+            let is_bound = |uid: &str| cache.contains(uid) && queue.state(uid).is_none();
             let by_others = group.members.keys().filter(|uid| is_bound(uid) && !group.bound.contains(*uid));
             if group.bound.len() + by_others.count() >= count {
                 group.status_sent = true;

@@ -12,11 +12,11 @@ use kube::api::{Api, ListParams, ResourceExt as _};
 use scheduling::resources::{self, CPU, EPHEMERAL_STORAGE, MEMORY, Requests};
 use tokio::sync::Semaphore;
 
-use crate::informers::UNFINISHED;
+use crate::informers::UNFINISHED_PODS_SELECTOR;
 
-const NAMES: [&str; 2] = ["kube_pod_resource_request", "kube_pod_resource_limit"];
+const METRIC_NAMES: [&str; 2] = ["kube_pod_resource_request", "kube_pod_resource_limit"];
 
-static TURN: Semaphore = Semaphore::const_new(1);
+static SCRAPE_LOCK: Semaphore = Semaphore::const_new(1);
 
 pub fn serve(health: &Health, pods: Api<Pod>) {
     health.resource(move |path, _| {
@@ -33,12 +33,12 @@ pub fn serve(health: &Health, pods: Api<Pod>) {
 }
 
 async fn scrape(pods: &Api<Pod>) -> kube::Result<String> {
-    let _turn = TURN.acquire().await;
-    let mut page = ListParams::default().fields(UNFINISHED).limit(500);
-    let mut families = NAMES.map(|name| format!("# TYPE {name} gauge\n"));
+    let _permit = SCRAPE_LOCK.acquire().await;
+    let mut page = ListParams::default().fields(UNFINISHED_PODS_SELECTOR).limit(500);
+    let mut families = METRIC_NAMES.map(|name| format!("# TYPE {name} gauge\n"));
     loop {
         let list = pods.list(&page).await?;
-        list.items.into_iter().for_each(|pod| write(pod, &mut families));
+        list.items.into_iter().for_each(|pod| append_samples(pod, &mut families));
         page.continue_token = list.metadata.continue_.filter(|token| !token.is_empty());
         if page.continue_token.is_none() {
             return Ok(families.concat() + "# EOF\n");
@@ -46,7 +46,7 @@ async fn scrape(pods: &Api<Pod>) -> kube::Result<String> {
     }
 }
 
-fn write(mut pod: Pod, families: &mut [String; 2]) {
+fn append_samples(mut pod: Pod, families: &mut [String; 2]) {
     // Report the requests in the spec, not the resources that are allocated during a resize.
     pod.status = None;
     let (requests, spec) = (Requests::new(&pod).exact, pod.spec.take().unwrap_or_default());
@@ -54,8 +54,8 @@ fn write(mut pod: Pod, families: &mut [String; 2]) {
         [&spec.node_name, &spec.scheduler_name].map(|name| escaped(name.as_deref().unwrap_or_default()));
     let (namespace, name, priority) =
         (pod.namespace().unwrap_or_default(), pod.name_any(), spec.priority.unwrap_or_default());
-    let whose = format!(r#"namespace="{namespace}",node="{node}",pod="{name}",priority="{priority}""#);
-    for ((metric, family), amounts) in NAMES.iter().zip(families).zip([requests, resources::limits(spec)]) {
+    let pod_labels = format!(r#"namespace="{namespace}",node="{node}",pod="{name}",priority="{priority}""#);
+    for ((metric, family), amounts) in METRIC_NAMES.iter().zip(families).zip([requests, resources::limits(spec)]) {
         for (resource, amount) in amounts.iter().filter(|(_, amount)| *amount != 0) {
             let is_bytes = [MEMORY, EPHEMERAL_STORAGE].contains(&resource) || resource.starts_with("hugepages-");
             let (unit, value) = match resource {
@@ -81,7 +81,7 @@ mod tests {
         let spec = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "1"}}});
         let pod = json!({"spec": spec, "status": {"allocatedResources": {"cpu": "2"}}});
         let mut families = <[String; 2]>::default();
-        write(serde_json::from_value(pod).expect("a pod"), &mut families);
+        append_samples(serde_json::from_value(pod).expect("a pod"), &mut families);
         assert!(families[0].ends_with("} 1\n"), "{families:?}");
     }
 
@@ -90,7 +90,10 @@ mod tests {
         let container = json!({"name": "c", "resources": {"requests": {"cpu": "250m"}, "limits": {"memory": "1Ki"}}});
         let spec = json!({"schedulerName": "a\"b", "containers": [container, container], "overhead": {"cpu": "1", "memory": "2"}});
         let mut families = <[String; 2]>::default();
-        write(serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod"), &mut families);
+        append_samples(
+            serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod"),
+            &mut families,
+        );
         assert!(families[0].contains(r#"unit="cores"} 1.5"#), "{families:?}");
         let labels = r#"namespace="",node="",pod="p",priority="0",resource="memory",scheduler="a\"b",unit="bytes""#;
         assert_eq!(families[1], format!("kube_pod_resource_limit{{{labels}}} 2050\n"));

@@ -31,7 +31,7 @@ impl Profiles {
 
     /// Runs the `preEnqueue` plugins, and returns the first that rejects the pod.
     pub fn gating_plugin(&self, pod: &PodInfo) -> Option<&'static str> {
-        Some(self.get(pod)?.gate(pod)?.0)
+        Some(self.get(pod)?.run_pre_enqueue(pod)?.0)
     }
 
     /// Runs the `permit` plugins, and returns the one that denies or delays the binding.

@@ -1,6 +1,6 @@
 //! The scheduling queue.
 //!
-//! A pod is in exactly one place: *active* (tried next, by rank and then age), *backoff* (to be retried after a delay),
+//! A pod is in exactly one state: *active* (tried next, by rank and then age), *backoff* (to be retried after a delay),
 //! *unschedulable* (waiting for a cluster event), *gated*, or *in flight* (being scheduled or bound). The queue reads
 //! no clock: `now` is an argument, and [`Queue::deadline`] says when to call it again.
 
@@ -18,7 +18,7 @@ use scheduling::plugins::priority_sort::PrioritySort;
 use crate::slots::Slots;
 use active::{Active, ActiveKey};
 
-/// Even when nothing seems to have changed, a pod is tried again after this long.
+/// The default time after which an unschedulable pod is retried without a queueing hint.
 pub const UNSCHEDULABLE_FLUSH: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ impl Default for Backoff {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum State {
     Active,
     Backoff,
     Unschedulable,
@@ -54,28 +54,28 @@ pub enum Failure {
 #[derive(Debug)]
 struct Entry {
     pod: Arc<PodInfo>,
-    place: Place,
+    state: State,
     attempts: u32,
     /// How many attempts ended in an error.
     errors: u32,
     /// When it was first put in the queue.
     since: Instant,
-    /// When it last entered its place; older goes first.
+    /// When it entered its current state. Among pods of equal rank, the one that entered first is tried first.
     entered: Instant,
     serial: u64,
-    /// Its `queueSort` rank when it entered its place.
+    /// Its `queueSort` rank when it entered its state.
     rank: i64,
     /// When it is retried at the latest, if it is unschedulable.
-    due: Instant,
+    flush_at: Instant,
     plugins: Vec<&'static str>,
     /// The UIDs of the pods that its last attempt preempted.
     victims: Vec<Box<str>>,
-    /// The end of its backoff.
-    held_until: Instant,
+    /// When its backoff ends.
+    backoff_until: Instant,
     failed_with_error: bool,
     /// Whether the pod or the cluster changed while it was in flight.
     is_outdated: bool,
-    is_flushed: bool,
+    was_flushed: bool,
 }
 
 impl Entry {
@@ -84,22 +84,22 @@ impl Entry {
     }
 }
 
-/// A pod taken from the queue.
+/// A pod that was popped from the queue for a scheduling attempt.
 #[derive(Clone, Debug)]
-pub struct Taken {
+pub struct Popped {
     pub pod: Arc<PodInfo>,
     pub attempts: u32,
     pub since: Instant,
     /// Whether the periodic flush requeued it, instead of a queueing hint.
-    pub is_flushed: bool,
+    pub was_flushed: bool,
 }
 
 /// The plugin at `queueSort`.
-pub struct Order(pub Arc<dyn Plugin>);
+pub struct QueueSort(pub Arc<dyn Plugin>);
 
-impl Default for Order {
+impl Default for QueueSort {
     fn default() -> Self {
-        Order(Arc::new(PrioritySort))
+        QueueSort(Arc::new(PrioritySort))
     }
 }
 
@@ -108,7 +108,7 @@ pub struct Queue {
     backoff: Backoff,
     /// Overrides [`UNSCHEDULABLE_FLUSH`].
     flush: Option<Duration>,
-    order: Order,
+    order: QueueSort,
     entries: HashMap<Box<str>, Entry>,
     active: Active,
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
@@ -117,70 +117,70 @@ pub struct Queue {
     waiting_for_pods: usize,
     gated: usize,
     serial: u64,
-    /// The queue's own moves that are not in the metrics yet: upstream's event name, and the destination.
-    pub uncounted: Vec<(&'static str, Place)>,
+    /// Moves that the queue made by itself and that the metrics have not counted yet: the event name and the new state.
+    pub unreported_moves: Vec<(&'static str, State)>,
     pub slots: Slots,
 }
 
 impl Queue {
-    pub fn new(backoff: Backoff, order: Order) -> Self {
+    pub fn new(backoff: Backoff, order: QueueSort) -> Self {
         Queue { backoff, order, ..Queue::default() }
     }
 
     /// Sets how long a pod stays unschedulable without a queueing hint. The minimum is a second, to avoid a busy loop.
-    pub fn flush_after(&mut self, period: Duration) {
+    pub fn set_flush_period(&mut self, period: Duration) {
         self.flush = Some(period.max(Duration::from_secs(1)));
     }
 
-    /// Adds or updates a pod. Returns its new place, if it moved.
-    pub fn put(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<Place> {
+    /// Adds or updates a pod. Returns its new state, if it moved.
+    pub fn put(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<State> {
         let Some(entry) = self.entries.get_mut(&pod.uid) else { return Some(self.insert(pod, gated, now)) };
         let changed = entry.pod.requirements_differ(&pod);
         // Another pod may have taken its nominated node.
         let is_demoted = pod.nominated_node.is_empty() && !entry.pod.nominated_node.is_empty();
         let is_reranked = entry.rank != self.order.0.rank(&pod);
         entry.pod = pod.clone();
-        match (entry.place, gated) {
-            (Place::InFlight, _) => {
+        match (entry.state, gated) {
+            (State::InFlight, _) => {
                 entry.is_outdated |= changed;
                 None
             }
-            (Place::Gated, true) => None,
-            (_, true) => self.move_to(&pod.uid, Place::Gated, now),
-            (Place::Gated, false) => self.move_to(&pod.uid, Place::Active, now),
-            (Place::Unschedulable, false) if changed || is_demoted => self.retry(&pod.uid, now),
-            (Place::Active, false) if changed || is_reranked => self.move_to(&pod.uid, Place::Active, now),
+            (State::Gated, true) => None,
+            (_, true) => self.move_to(&pod.uid, State::Gated, now),
+            (State::Gated, false) => self.move_to(&pod.uid, State::Active, now),
+            (State::Unschedulable, false) if changed || is_demoted => self.retry(&pod.uid, now),
+            (State::Active, false) if changed || is_reranked => self.move_to(&pod.uid, State::Active, now),
             _ => None,
         }
     }
 
-    fn insert(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Place {
+    fn insert(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> State {
         let uid = pod.uid.clone();
         let entry = Entry {
             pod,
-            place: Place::InFlight,
+            state: State::InFlight,
             attempts: 0,
             errors: 0,
             since: now,
             entered: now,
             serial: 0,
             rank: 0,
-            due: now,
+            flush_at: now,
             plugins: Vec::new(),
             victims: Vec::new(),
-            held_until: now,
+            backoff_until: now,
             failed_with_error: false,
             is_outdated: false,
-            is_flushed: false,
+            was_flushed: false,
         };
         self.entries.insert(uid.clone(), entry);
-        let place = if gated { Place::Gated } else { Place::Active };
-        self.move_to(&uid, place, now);
-        place
+        let state = if gated { State::Gated } else { State::Active };
+        self.move_to(&uid, state, now);
+        state
     }
 
     pub fn remove(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
-        self.leave(uid);
+        self.unlink(uid);
         self.entries.remove(uid).map(|entry| entry.pod)
     }
 
@@ -188,94 +188,94 @@ impl Queue {
         self.entries.get(uid).map(|entry| &entry.pod)
     }
 
-    pub fn place(&self, uid: &str) -> Option<Place> {
-        self.entries.get(uid).map(|entry| entry.place)
+    pub fn state(&self, uid: &str) -> Option<State> {
+        self.entries.get(uid).map(|entry| entry.state)
     }
 
     /// Takes the next pod. If none is active, takes one early from backoff, unless it failed with an error. Returns
     /// `None` while the next pod has to wait for one of the [`Slots`].
-    pub fn pop(&mut self, now: Instant) -> Option<Taken> {
+    pub fn pop(&mut self, now: Instant) -> Option<Popped> {
         let early = self.backing_off.iter().map(|(_, _, uid)| &self.entries[uid]).filter(|it| !it.failed_with_error);
         let active = self.active.heads().map(|uid| &self.entries[uid]);
-        let next = active.chain(early).find(|it| !self.slots.is_stuck(&it.pod.namespace, now));
-        let next = next.filter(|it| self.slots.admits(&it.pod.namespace))?;
+        let next = active.chain(early).find(|it| !self.slots.is_blocked(&it.pod.namespace, now));
+        let next = next.filter(|it| self.slots.has_slot_for(&it.pod.namespace))?;
         let uid = next.pod.uid.clone();
-        if next.place == Place::Backoff {
-            self.uncounted.push(("PopFromBackoffQ", Place::Active));
+        if next.state == State::Backoff {
+            self.unreported_moves.push(("PopFromBackoffQ", State::Active));
         }
         self.take(&uid, now)
     }
 
     /// Takes a specific pod out of order, unless it is gated or in flight.
-    pub fn take(&mut self, uid: &str, now: Instant) -> Option<Taken> {
-        self.place(uid).filter(|place| !matches!(place, Place::InFlight | Place::Gated))?;
-        self.move_to(uid, Place::InFlight, now);
+    pub fn take(&mut self, uid: &str, now: Instant) -> Option<Popped> {
+        self.state(uid).filter(|state| !matches!(state, State::InFlight | State::Gated))?;
+        self.move_to(uid, State::InFlight, now);
         let entry = self.entries.get_mut(uid)?;
         (entry.attempts, entry.is_outdated) = (entry.attempts + 1, false);
         entry.victims.clear();
-        let is_flushed = std::mem::take(&mut entry.is_flushed);
-        Some(Taken { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since, is_flushed })
+        let was_flushed = std::mem::take(&mut entry.was_flushed);
+        Some(Popped { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since, was_flushed })
     }
 
     /// Requeues a pod in flight after a failure. If it changed meanwhile, it goes to backoff instead of unschedulable.
-    pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<Place> {
+    pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<State> {
         self.fail_for(uid, failure, self.flush.unwrap_or(UNSCHEDULABLE_FLUSH), now)
     }
 
-    fn fail_for(&mut self, uid: &str, failure: Failure, longest: Duration, now: Instant) -> Option<Place> {
+    fn fail_for(&mut self, uid: &str, failure: Failure, timeout: Duration, now: Instant) -> Option<State> {
         let backoff = self.backoff;
-        let entry = self.entries.get_mut(uid).filter(|e| e.place == Place::InFlight)?;
+        let entry = self.entries.get_mut(uid).filter(|e| e.state == State::InFlight)?;
         entry.failed_with_error = failure == Failure::Error;
         entry.errors += u32::from(entry.failed_with_error);
         let failures = if entry.failed_with_error { entry.errors } else { entry.attempts };
         let factor = 1u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-        entry.held_until = now + backoff.initial.saturating_mul(factor).min(backoff.max);
-        let place = match failure {
-            Failure::Error => Place::Backoff,
-            Failure::Unschedulable(_) if entry.is_outdated => Place::Backoff,
+        entry.backoff_until = now + backoff.initial.saturating_mul(factor).min(backoff.max);
+        let state = match failure {
+            Failure::Error => State::Backoff,
+            Failure::Unschedulable(_) if entry.is_outdated => State::Backoff,
             Failure::Unschedulable(plugins) => {
-                (entry.plugins, entry.due) = (plugins, now + longest);
-                Place::Unschedulable
+                (entry.plugins, entry.flush_at) = (plugins, now + timeout);
+                State::Unschedulable
             }
         };
-        self.uncounted.push(("ScheduleAttemptFailure", place));
-        self.move_to(uid, place, now)
+        self.unreported_moves.push(("ScheduleAttemptFailure", state));
+        self.move_to(uid, state, now)
     }
 
     /// Requeues a pod with a reserved node until `plugin`'s queueing hint fires, at most for `longest`. Its next cycle
     /// counts as the same attempt.
-    pub fn wait(&mut self, uid: &str, plugin: &'static str, longest: Duration, now: Instant) {
-        if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), longest.min(UNSCHEDULABLE_FLUSH), now).is_some() {
-            self.uncounted.pop();
+    pub fn wait(&mut self, uid: &str, plugin: &'static str, timeout: Duration, now: Instant) {
+        if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), timeout.min(UNSCHEDULABLE_FLUSH), now).is_some() {
+            self.unreported_moves.pop();
             self.entries.entry(uid.into()).and_modify(|entry| entry.attempts = entry.attempts.saturating_sub(1));
         }
     }
 
     /// Records the pod's preemption victims, until its next attempt.
-    pub fn note_victims(&mut self, uid: &str, victims: &[Arc<PodInfo>]) {
+    pub fn record_victims(&mut self, uid: &str, victims: &[Arc<PodInfo>]) {
         if let Some(entry) = self.entries.get_mut(uid) {
             entry.victims = victims.iter().map(|victim| victim.uid.clone()).collect();
         }
     }
 
     pub fn gated(&self) -> impl Iterator<Item = &PodInfo> {
-        self.entries.values().filter(|entry| entry.place == Place::Gated).map(|entry| &*entry.pod)
+        self.entries.values().filter(|entry| entry.state == State::Gated).map(|entry| &*entry.pod)
     }
 
     /// Returns a pod in flight to the active queue without a failure, with its original age.
     pub fn resume(&mut self, uid: &str, now: Instant) {
         if let Some(since) =
-            self.entries.get(uid).filter(|entry| entry.place == Place::InFlight).map(|entry| entry.since)
+            self.entries.get(uid).filter(|entry| entry.state == State::InFlight).map(|entry| entry.since)
         {
-            self.move_to(uid, Place::Active, since.min(now));
+            self.move_to(uid, State::Active, since.min(now));
         }
     }
 
     /// Retries an unschedulable pod without a queueing hint. A pod in flight is retried if its attempt fails.
     pub fn force_retry(&mut self, uid: &str, now: Instant) {
         match self.entries.get_mut(uid) {
-            Some(entry) if entry.place == Place::InFlight => entry.is_outdated = true,
-            Some(entry) if entry.place == Place::Unschedulable => drop(self.retry(uid, now)),
+            Some(entry) if entry.state == State::InFlight => entry.is_outdated = true,
+            Some(entry) if entry.state == State::Unschedulable => drop(self.retry(uid, now)),
             _ => {}
         }
     }
@@ -284,7 +284,7 @@ impl Queue {
     pub fn is_in_flight_or_after_error(&self, uid: &str) -> bool {
         self.entries
             .get(uid)
-            .is_some_and(|it| it.place == Place::InFlight || (it.place == Place::Backoff && it.failed_with_error))
+            .is_some_and(|it| it.state == State::InFlight || (it.state == State::Backoff && it.failed_with_error))
     }
 
     /// Whether the arrival of a pod could make any unschedulable pod schedulable.
@@ -292,16 +292,16 @@ impl Queue {
         self.waiting_for_pods > 0
     }
 
-    /// Requeues the unschedulable pods for which `worth_it` is true, given their plugins and victims. Returns where
+    /// Requeues the unschedulable pods for which `should_retry` is true, given their plugins and victims. Returns where
     /// each went.
-    pub fn wake(
+    pub fn retry_matching(
         &mut self,
         now: Instant,
-        mut worth_it: impl FnMut(&PodInfo, &[&'static str], &[Box<str>]) -> bool,
-    ) -> Vec<Place> {
+        mut should_retry: impl FnMut(&PodInfo, &[&'static str], &[Box<str>]) -> bool,
+    ) -> Vec<State> {
         let candidates = self.unschedulable.iter().filter(|(_, _, uid)| {
             let entry = &self.entries[uid];
-            worth_it(&entry.pod, &entry.plugins, &entry.victims)
+            should_retry(&entry.pod, &entry.plugins, &entry.victims)
         });
         let uids: Vec<Box<str>> = candidates.map(|(_, _, uid)| uid.clone()).collect();
         uids.iter().filter_map(|uid| self.retry(uid, now)).collect()
@@ -313,16 +313,16 @@ impl Queue {
         while let Some((at, _, uid)) = self.backing_off.first().cloned()
             && at <= now
         {
-            self.move_to(&uid, Place::Active, now);
-            self.uncounted.push(("BackoffComplete", Place::Active));
+            self.move_to(&uid, State::Active, now);
+            self.unreported_moves.push(("BackoffComplete", State::Active));
             moved += 1;
         }
-        while let Some((due, _, uid)) = self.unschedulable.first().cloned()
-            && due <= now
+        while let Some((flush_at, _, uid)) = self.unschedulable.first().cloned()
+            && flush_at <= now
         {
-            let place = self.retry(&uid, now);
-            self.entries.entry(uid).and_modify(|entry| entry.is_flushed = true);
-            self.uncounted.extend(place.map(|place| ("UnschedulableTimeout", place)));
+            let state = self.retry(&uid, now);
+            self.entries.entry(uid).and_modify(|entry| entry.was_flushed = true);
+            self.unreported_moves.extend(state.map(|state| ("UnschedulableTimeout", state)));
             moved += 1;
         }
         moved
@@ -331,17 +331,17 @@ impl Queue {
     /// When [`Queue::tick`] next has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         let backoff = self.backing_off.first().map(|(at, ..)| *at);
-        let flush = self.unschedulable.first().map(|(due, ..)| *due);
+        let flush = self.unschedulable.first().map(|(flush_at, ..)| *flush_at);
         backoff.into_iter().chain(flush).min()
     }
 
-    pub fn count(&self, place: Place) -> usize {
-        match place {
-            Place::Active => self.active.count(),
-            Place::Backoff => self.backing_off.len(),
-            Place::Unschedulable => self.unschedulable.len(),
-            Place::Gated => self.gated,
-            Place::InFlight => self.entries.values().filter(|entry| entry.place == Place::InFlight).count(),
+    pub fn count(&self, state: State) -> usize {
+        match state {
+            State::Active => self.active.count(),
+            State::Backoff => self.backing_off.len(),
+            State::Unschedulable => self.unschedulable.len(),
+            State::Gated => self.gated,
+            State::InFlight => self.entries.values().filter(|entry| entry.state == State::InFlight).count(),
         }
     }
 
@@ -350,41 +350,41 @@ impl Queue {
         self.unschedulable.iter().map(|(_, _, uid)| &self.entries[uid]).map(|e| (&*e.pod, &e.plugins[..]))
     }
 
-    pub fn retry(&mut self, uid: &str, now: Instant) -> Option<Place> {
-        let held = self.entries.get(uid)?.held_until > now;
-        self.move_to(uid, if held { Place::Backoff } else { Place::Active }, now)
+    pub fn retry(&mut self, uid: &str, now: Instant) -> Option<State> {
+        let held = self.entries.get(uid)?.backoff_until > now;
+        self.move_to(uid, if held { State::Backoff } else { State::Active }, now)
     }
 
-    fn move_to(&mut self, uid: &str, place: Place, now: Instant) -> Option<Place> {
-        self.leave(uid);
+    fn move_to(&mut self, uid: &str, state: State, now: Instant) -> Option<State> {
+        self.unlink(uid);
         self.serial += 1;
         let serial = self.serial;
         let entry = self.entries.get_mut(uid)?;
-        (entry.place, entry.entered, entry.serial, entry.rank) = (place, now, serial, self.order.0.rank(&entry.pod));
-        match place {
-            Place::Active => self.active.insert(&entry.pod.namespace, active_key(entry), uid),
-            Place::Backoff => drop(self.backing_off.insert((entry.held_until, serial, uid.into()))),
-            Place::Unschedulable => {
-                self.unschedulable.insert((entry.due, serial, uid.into()));
+        (entry.state, entry.entered, entry.serial, entry.rank) = (state, now, serial, self.order.0.rank(&entry.pod));
+        match state {
+            State::Active => self.active.insert(&entry.pod.namespace, active_key(entry), uid),
+            State::Backoff => drop(self.backing_off.insert((entry.backoff_until, serial, uid.into()))),
+            State::Unschedulable => {
+                self.unschedulable.insert((entry.flush_at, serial, uid.into()));
                 self.waiting_for_pods += usize::from(entry.depends_on_other_pods());
             }
-            Place::Gated => self.gated += 1,
-            Place::InFlight => {}
+            State::Gated => self.gated += 1,
+            State::InFlight => {}
         }
-        Some(place)
+        Some(state)
     }
 
-    fn leave(&mut self, uid: &str) {
+    fn unlink(&mut self, uid: &str) {
         let Some(entry) = self.entries.get(uid) else { return };
-        match entry.place {
-            Place::Active => self.active.remove(&entry.pod.namespace, active_key(entry)),
-            Place::Backoff => drop(self.backing_off.remove(&(entry.held_until, entry.serial, uid.into()))),
-            Place::Unschedulable => {
-                self.unschedulable.remove(&(entry.due, entry.serial, uid.into()));
+        match entry.state {
+            State::Active => self.active.remove(&entry.pod.namespace, active_key(entry)),
+            State::Backoff => drop(self.backing_off.remove(&(entry.backoff_until, entry.serial, uid.into()))),
+            State::Unschedulable => {
+                self.unschedulable.remove(&(entry.flush_at, entry.serial, uid.into()));
                 self.waiting_for_pods -= usize::from(entry.depends_on_other_pods());
             }
-            Place::Gated => self.gated -= 1,
-            Place::InFlight => {}
+            State::Gated => self.gated -= 1,
+            State::InFlight => {}
         }
     }
 }
@@ -402,7 +402,7 @@ mod tests {
     }
 
     fn pop(queue: &mut Queue, now: Instant) -> Option<String> {
-        queue.pop(now).map(|taken| taken.pod.name.to_string())
+        queue.pop(now).map(|popped| popped.pod.name.to_string())
     }
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -415,7 +415,7 @@ mod tests {
         }
         let order: Vec<String> = std::iter::from_fn(|| pop(&mut queue, now)).collect();
         assert_eq!(order, ["b", "d", "a", "c"]);
-        assert_eq!(queue.count(Place::InFlight), 4);
+        assert_eq!(queue.count(State::InFlight), 4);
     }
 
     #[test]
@@ -441,22 +441,22 @@ mod tests {
         queue.put(pod("a", 0), false, now);
         queue.pop(now);
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
-        assert_eq!(queue.wake(now, |_, plugins, _| plugins.contains(&"NodeAffinity")), []);
-        assert_eq!(queue.wake(now, |_, plugins, _| plugins.contains(&"NodeResourcesFit")), [Place::Backoff]);
+        assert_eq!(queue.retry_matching(now, |_, plugins, _| plugins.contains(&"NodeAffinity")), []);
+        assert_eq!(queue.retry_matching(now, |_, plugins, _| plugins.contains(&"NodeResourcesFit")), [State::Backoff]);
         // The active queue is empty, so the pod need not wait for its backoff to end.
         assert_eq!(pop(&mut queue, now).as_deref(), Some("a"));
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
         let later = now + SECOND * 30;
-        assert_eq!(queue.wake(later, |_, _, _| true), [Place::Active]);
+        assert_eq!(queue.retry_matching(later, |_, _, _| true), [State::Active]);
         queue.pop(later);
         queue.fail("a", Failure::Unschedulable(vec![]), later);
         assert_eq!(queue.deadline(), Some(later + UNSCHEDULABLE_FLUSH));
         assert_eq!(queue.tick(later + UNSCHEDULABLE_FLUSH), 1);
-        assert_eq!(queue.place("a"), Some(Place::Active));
+        assert_eq!(queue.state("a"), Some(State::Active));
     }
 
     #[test]
-    fn a_namespace_whose_writes_hang_is_passed_over() {
+    fn a_namespace_whose_writes_hang_is_skipped() {
         let (mut queue, mut now, mut held) = (Queue::default(), Instant::now(), Vec::new());
         let others = Vec::from_iter((0..100).map(|nth| format!("other{nth}-")));
         for (namespace, expected) in
@@ -476,17 +476,17 @@ mod tests {
             }
             assert!(queue.pop(now).is_none());
         }
-        held.into_iter().for_each(|held| queue.slots.give_back(held));
+        held.into_iter().for_each(|held| queue.slots.release(held));
         assert_eq!(&*queue.pop(now).expect("a pod").pod.uid, "a185");
     }
 
     #[test]
     fn gates() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        assert_eq!(queue.put(pod("a", 0), true, now), Some(Place::Gated));
-        assert_eq!((pop(&mut queue, now), queue.count(Place::Gated)), (None, 1));
-        assert_eq!(queue.put(pod("a", 0), false, now), Some(Place::Active));
-        assert_eq!((pop(&mut queue, now).as_deref(), queue.count(Place::Gated)), (Some("a"), 0));
+        assert_eq!(queue.put(pod("a", 0), true, now), Some(State::Gated));
+        assert_eq!((pop(&mut queue, now), queue.count(State::Gated)), (None, 1));
+        assert_eq!(queue.put(pod("a", 0), false, now), Some(State::Active));
+        assert_eq!((pop(&mut queue, now).as_deref(), queue.count(State::Gated)), (Some("a"), 0));
     }
 
     #[test]
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_whether_anybody_waits_for_neighbours() {
+    fn pods_that_wait_for_other_pods_are_counted() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         for (name, plugin, expected) in [("a", "NodeResourcesFit", false), ("b", "InterPodAffinity", true)] {
             queue.put(pod(name, 0), false, now);
@@ -525,19 +525,19 @@ mod tests {
         queue.put(pod("a", 0), false, now);
         queue.pop(now);
         queue.put(pod("a", 1), false, now);
-        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(Place::Backoff));
+        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(State::Backoff));
         queue.pop(now);
-        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(Place::Unschedulable));
+        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(State::Unschedulable));
     }
 
     #[test]
-    fn waiting_is_no_attempt() {
+    fn waiting_does_not_count_as_an_attempt() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         queue.put(pod("a", 0), false, now);
         let uid = &queue.pop(now).expect("a pod").pod.uid;
         queue.wait(uid, "VolumeBinding", SECOND, now);
         assert_eq!(queue.deadline(), Some(now + SECOND));
-        assert_eq!(queue.take(uid, now).map(|taken| taken.attempts), Some(1));
+        assert_eq!(queue.take(uid, now).map(|popped| popped.attempts), Some(1));
     }
 
     #[test]
@@ -555,7 +555,7 @@ mod tests {
     fn the_flush_period_is_configurable() {
         for (period, expected) in [(0, 1), (30, 30), (900, 900)] {
             let (mut queue, now) = (Queue::default(), Instant::now());
-            queue.flush_after(period * SECOND);
+            queue.set_flush_period(period * SECOND);
             queue.put(pod("a", 0), false, now);
             queue.pop(now);
             queue.fail("a", Failure::Unschedulable(vec![]), now);

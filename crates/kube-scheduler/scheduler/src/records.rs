@@ -10,28 +10,28 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use scheduling::record::Record;
 
-const KEPT: usize = 32;
+const MAX_RECORDS: usize = 32;
 /// The average time between two records. It is limited because any pod can request one, and each copies the whole
 /// snapshot.
-const PACE: Duration = Duration::from_secs(2);
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
 /// The burst size of that rate limit.
 const BURST: u32 = 8;
-const SUFFIX: &str = ".decision.json";
+const FILE_SUFFIX: &str = ".decision.json";
 
 pub struct Records {
     writer: SyncSender<Record>,
-    /// The state of the rate limit: when the records so far would have finished, at one per [`PACE`].
-    due: Instant,
+    /// The state of the rate limit: when the records so far would have finished, at one per [`MIN_INTERVAL`].
+    rate_limit_time: Instant,
 }
 
 impl Records {
     /// Queues a record for writing. Returns false if the rate limit is reached or the queue is full.
-    pub fn keep(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
-        let due = self.due.max(now) + PACE;
-        if due > now + PACE * BURST {
+    pub fn try_record(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
+        let rate_limit_time = self.rate_limit_time.max(now) + MIN_INTERVAL;
+        if rate_limit_time > now + MIN_INTERVAL * BURST {
             return false;
         }
-        self.due = due;
+        self.rate_limit_time = rate_limit_time;
         self.writer.try_send(record()).is_ok()
     }
 }
@@ -48,20 +48,20 @@ pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
             }
         }
     });
-    Ok(Records { writer, due: Instant::now() })
+    Ok(Records { writer, rate_limit_time: Instant::now() })
 }
 
 fn write(dir: &Path, record: &Record) -> std::io::Result<PathBuf> {
     let (now, part) = (jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.6fZ"), dir.join(".part"));
-    let path = dir.join(format!("{now}_{}_{:.128}{SUFFIX}", record.pod.namespace, record.pod.name));
+    let path = dir.join(format!("{now}_{}_{:.128}{FILE_SUFFIX}", record.pod.namespace, record.pod.name));
     let mut file = BufWriter::new(OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&part)?);
     serde_json::to_writer(&mut file, record)?;
     file.flush()?;
     fs::rename(part, &path)?;
     let mut all: Vec<PathBuf> = fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
-    all.retain(|path| path.to_string_lossy().ends_with(SUFFIX));
+    all.retain(|path| path.to_string_lossy().ends_with(FILE_SUFFIX));
     all.sort();
-    all.iter().rev().skip(KEPT).try_for_each(fs::remove_file)?;
+    all.iter().rev().skip(MAX_RECORDS).try_for_each(fs::remove_file)?;
     Ok(path)
 }
 
@@ -77,10 +77,11 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_kept_and_then_the_pace() {
-        let ((writer, _waiting), now) = (sync_channel(KEPT), Instant::now());
-        let mut records = Records { writer, due: now };
-        let kept = [0, 1, 100].map(|paces: u32| (0..20).filter(|_| records.keep(now + PACE * paces, record)).count());
+    fn records_are_rate_limited_after_a_burst() {
+        let ((writer, _waiting), now) = (sync_channel(MAX_RECORDS), Instant::now());
+        let mut records = Records { writer, rate_limit_time: now };
+        let kept = [0, 1, 100]
+            .map(|paces: u32| (0..20).filter(|_| records.try_record(now + MIN_INTERVAL * paces, record)).count());
         assert_eq!(kept, [8, 1, 8]);
     }
 }

@@ -6,7 +6,7 @@ use scheduling::PodInfo;
 use scheduling::devices::Step;
 use scheduling::post_filter::Nomination;
 
-/// The PodScheduled condition and FailedScheduling event of a pod, and the preemption to carry out for it.
+/// The PodScheduled condition and FailedScheduling event of a pod, and the preemption to execute for it.
 #[derive(Debug)]
 pub struct Report {
     pub pod: Arc<PodInfo>,
@@ -17,7 +17,7 @@ pub struct Report {
     pub victims: Vec<Arc<PodInfo>>,
     /// Pods of lower priority that lose their nomination to the same node.
     pub demoted: Vec<Arc<PodInfo>>,
-    /// A ResourceClaim to deallocate. The result of that write goes to `Core::claimed`.
+    /// A ResourceClaim to deallocate. The result of that write goes to `Core::claims_written`.
     pub release: Option<Step>,
 }
 

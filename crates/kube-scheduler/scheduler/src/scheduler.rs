@@ -16,12 +16,12 @@ use tokio_util::task::TaskTracker;
 use crate::core::{Binding, Core, Effect, GroupResult};
 use crate::devices::ClaimWrites;
 use crate::pod_groups::extender_rounds::ExtenderRounds;
-use crate::slots::{Held, Slots};
-use crate::writer::{Bound, Writer};
+use crate::slots::{HeldSlots, Slots};
+use crate::writer::{BindResult, Writer};
 
 /// The maximum number of concurrent writes for the members of one pod group.
-const MEMBERS_AT_ONCE: usize = 16;
-const LONGEST_TURN: Duration = Duration::from_millis(10);
+const MAX_CONCURRENT_MEMBERS: usize = 16;
+const YIELD_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the time by Tokio's clock, which simulations control.
 pub fn now() -> Instant {
@@ -58,22 +58,22 @@ impl Shared {
     }
 }
 
-/// Schedules until the token is cancelled; writes under way are completed.
+/// Schedules pods until the token is cancelled, then waits for the writes in progress.
 pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationToken) {
     let (tasks, mut yielded) = (TaskTracker::new(), tokio::time::Instant::now());
-    let writing = shared.core.lock().metrics.tasks();
+    let writing = shared.core.lock().metrics.running_tasks_gauge();
     while !token.is_cancelled() {
         let woken = shared.wake.notified();
-        match next(&shared) {
-            Ok((effect, held)) => {
-                tasks.spawn(write(shared.clone(), writer.clone(), effect, held, writing.clone()));
+        match next_effect(&shared) {
+            Ok((effect, slots)) => {
+                tasks.spawn(run_write_task(shared.clone(), writer.clone(), effect, slots, writing.clone()));
             }
             Err(deadline) => {
-                tokio::select! { () = token.cancelled() => break, () = woken => {}, () = due(deadline) => {} }
+                tokio::select! { () = token.cancelled() => break, () = woken => {}, () = sleep_until(deadline) => {} }
             }
         }
         // Yield regularly, because this task also renews the Lease.
-        if yielded.elapsed() > LONGEST_TURN {
+        if yielded.elapsed() > YIELD_INTERVAL {
             tokio::task::yield_now().await;
             yielded = tokio::time::Instant::now();
         }
@@ -83,51 +83,51 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
 }
 
 /// Returns the next effect with its write slots, or else when to try again.
-fn next(shared: &Shared) -> Result<(Effect, Held), Option<Instant>> {
+fn next_effect(shared: &Shared) -> Result<(Effect, HeldSlots), Option<Instant>> {
     let (mut core, now) = (shared.core.lock(), now());
     let Some(effect) = core.step(now) else {
         return Err(core.deadline().into_iter().chain(core.queue.slots.deadline(now)).min());
     };
-    let held = take_slots(&mut core.queue.slots, &effect, now);
-    Ok((effect, held))
+    let slots = take_slots(&mut core.queue.slots, &effect, now);
+    Ok((effect, slots))
 }
 
-fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> Held {
+fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> HeldSlots {
     let pod = match effect {
         Effect::Bind(binding) => &binding.pod,
         Effect::Report(report) => &report.pod,
         Effect::BindVolumes(selection) => &selection.pod,
-        Effect::Claim(claiming) => &claiming.pod,
-        Effect::FilterNodes(asked) => &asked.pod,
+        Effect::WriteClaims(writes) => &writes.pod,
+        Effect::FilterNodes(request) => &request.pod,
         Effect::ProcessPreemption(request) => &request.pod,
         Effect::CallGroupExtenders(exchange) => &exchange.members.first().expect("a group has members").pod,
         Effect::Group(GroupResult { group, effects, .. }) => {
             let namespace = group.metadata.namespace.as_deref().unwrap_or_default();
-            return slots.take(namespace, effects.len().clamp(1, MEMBERS_AT_ONCE), now);
+            return slots.take(namespace, effects.len().clamp(1, MAX_CONCURRENT_MEMBERS), now);
         }
         Effect::Scheduled(group) => return slots.take(group.metadata.namespace.as_deref().unwrap_or_default(), 1, now),
     };
     slots.take(&pod.namespace, 1, now)
 }
 
-async fn due(deadline: Option<Instant>) {
+async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,
     }
 }
 
-async fn write(shared: Arc<Shared>, writer: Arc<Writer>, effect: Effect, held: Held, writing: Gauge) {
+async fn run_write_task(shared: Arc<Shared>, writer: Arc<Writer>, effect: Effect, slots: HeldSlots, writing: Gauge) {
     writing.inc();
-    if AssertUnwindSafe(carry_out_boxed(&shared, &writer, effect)).catch_unwind().await.is_err() {
+    if AssertUnwindSafe(execute_boxed(&shared, &writer, effect)).catch_unwind().await.is_err() {
         tracing::error!("scheduler API write task panicked; exiting so that its pod is not left unscheduled");
         std::process::exit(1);
     }
     writing.dec();
-    shared.update(|core| core.queue.slots.give_back(held));
+    shared.update(|core| core.queue.slots.release(slots));
 }
 
-fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -> BoxFuture<'a, ()> {
+fn execute_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -> BoxFuture<'a, ()> {
     match effect {
         // Bindings are the most frequent effect, and their own future is much smaller than the general one.
         Effect::Bind(binding) => Box::pin(bind(shared, writer, binding)),
@@ -141,14 +141,14 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
             let begun = Instant::now();
             let evicted = writer.report(&report).await;
             if !report.victims.is_empty() {
-                shared.core.lock().metrics.evicted(evicted, begun.elapsed());
+                shared.core.lock().metrics.record_eviction(evicted, begun.elapsed());
             }
             if !evicted {
                 shared.update(|core| core.back_off(&report.pod, now()));
             }
             if let Some(release) = report.release {
-                let claiming = ClaimWrites { pod: report.pod, steps: vec![release], waits_on: None };
-                carry_out_boxed(shared, writer, Effect::Claim(claiming)).await;
+                let writes = ClaimWrites { pod: report.pod, steps: vec![release], awaited_node: None };
+                execute_boxed(shared, writer, Effect::WriteClaims(writes)).await;
             }
         }
         Effect::BindVolumes(selection) => {
@@ -158,13 +158,13 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
                 writer.report(&report).await;
             }
         }
-        Effect::Group(GroupResult { group, effects, refusal }) => {
-            let mut writes = Vec::from_iter(effects.into_iter().map(|effect| carry_out_boxed(shared, writer, effect)));
-            for batch in writes.chunks_mut(MEMBERS_AT_ONCE) {
+        Effect::Group(GroupResult { group, effects, failure }) => {
+            let mut writes = Vec::from_iter(effects.into_iter().map(|effect| execute_boxed(shared, writer, effect)));
+            for batch in writes.chunks_mut(MAX_CONCURRENT_MEMBERS) {
                 futures::future::join_all(batch).await;
             }
-            if refusal.is_some() {
-                writer.write_group_condition(&group, refusal.as_deref()).await;
+            if failure.is_some() {
+                writer.write_group_condition(&group, failure.as_deref()).await;
             }
         }
         Effect::Scheduled(group) => {
@@ -172,22 +172,22 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
                 shared.core.lock().group_status_failed(&group, now());
             }
         }
-        Effect::Claim(claiming) => {
-            let outcomes = writer.claim(&claiming).await;
-            shared.update(|core| core.claimed(&claiming, outcomes, now()));
+        Effect::WriteClaims(writes) => {
+            let outcomes = writer.write_claims(&writes).await;
+            shared.update(|core| core.claims_written(&writes, outcomes, now()));
         }
         Effect::ProcessPreemption(request) => {
             let response = writer.extenders.process_preemption(&request).await.map_err(|error| format!("{error:#}"));
             let report = shared.update(|core| core.handle_preempt_response(request, response, now()));
             if let Some(report) = report {
-                carry_out_boxed(shared, writer, Effect::Report(report)).await;
+                execute_boxed(shared, writer, Effect::Report(report)).await;
             }
         }
-        Effect::FilterNodes(asked) => {
-            let choice = writer.extenders.choose(&asked).await;
-            let effect = shared.update(|core| core.chosen(asked, choice, now()));
+        Effect::FilterNodes(request) => {
+            let choice = writer.extenders.filter_nodes(&request).await;
+            let effect = shared.update(|core| core.nodes_filtered(request, choice, now()));
             if let Some(effect) = effect {
-                carry_out_boxed(shared, writer, effect).await;
+                execute_boxed(shared, writer, effect).await;
             }
         }
         Effect::CallGroupExtenders(exchange) => call_extenders_for_group(shared, writer, exchange).await,
@@ -199,16 +199,18 @@ async fn bind(shared: &Shared, writer: &Writer, binding: Binding) {
     let begun = Instant::now();
     let outcome = writer.bind(&binding).await;
     let ended = Instant::now();
-    if outcome == Bound::Yes {
+    if outcome == BindResult::Bound {
         writer.post_bind(&binding).await;
     }
-    shared.update(|core| conclude(core, &binding, &outcome, [ended - begun, ended.elapsed()]));
+    shared.update(|core| finish_binding(core, &binding, &outcome, [ended - begun, ended.elapsed()]));
 }
 
 async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: ExtenderRounds) {
     let mut choices = Vec::new();
-    for some in exchange.filter_requests.chunks(MEMBERS_AT_ONCE) {
-        choices.extend(futures::future::join_all(some.iter().map(|asked| writer.extenders.choose(asked))).await);
+    for batch in exchange.filter_requests.chunks(MAX_CONCURRENT_MEMBERS) {
+        choices.extend(
+            futures::future::join_all(batch.iter().map(|request| writer.extenders.filter_nodes(request))).await,
+        );
     }
     let mut victims = Vec::new();
     for request in &exchange.preempt_requests {
@@ -217,17 +219,17 @@ async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: Ex
     shared.update(|core| core.handle_group_responses(exchange, choices, victims, now()));
 }
 
-fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, [bind, post_bind]: [Duration; 2]) {
-    let status = if *outcome == Bound::Yes { "Success" } else { "Error" };
+fn finish_binding(core: &mut Core, binding: &Binding, outcome: &BindResult, [bind, post_bind]: [Duration; 2]) {
+    let status = if *outcome == BindResult::Bound { "Success" } else { "Error" };
     // The API requests for volumes and devices count as `Bind`. `PreBind` is only the wait for their results.
-    core.metrics.point("Bind", status, &binding.pod.scheduler_name, bind);
-    if *outcome == Bound::Yes {
-        core.metrics.point("PostBind", status, &binding.pod.scheduler_name, post_bind);
+    core.metrics.record_extension_point("Bind", status, &binding.pod.scheduler_name, bind);
+    if *outcome == BindResult::Bound {
+        core.metrics.record_extension_point("PostBind", status, &binding.pod.scheduler_name, post_bind);
     }
     let now = now();
     match outcome {
-        Bound::Yes => core.bound(binding, now),
-        Bound::Gone => core.not_bound(binding, true, now),
-        Bound::No => core.not_bound(binding, false, now),
+        BindResult::Bound => core.binding_succeeded(binding, now),
+        BindResult::Gone => core.binding_failed(binding, true, now),
+        BindResult::Failed => core.binding_failed(binding, false, now),
     }
 }

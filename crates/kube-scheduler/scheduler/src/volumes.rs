@@ -21,7 +21,7 @@ pub(crate) type AssumedPvs = Vec<(Arc<PersistentVolume>, Arc<PersistentVolume>)>
 
 /// The PV and PVC writes for a pod that has reserved a node. The pod is bound once its PVCs are.
 #[derive(Clone, Debug)]
-pub struct Selection {
+pub struct VolumeSelection {
     pub pod: Arc<PodInfo>,
     pub node: Arc<str>,
     /// Static bindings: each PV as the informer reported it, and with the `claimRef` to write.
@@ -32,10 +32,10 @@ pub struct Selection {
     pub versions: Vec<Option<String>>,
 }
 
-impl Selection {
+impl VolumeSelection {
     /// Writes only the pod's `status.nominatedNodeName`.
     pub(crate) fn of_node(pod: Arc<PodInfo>, node: Arc<str>) -> Self {
-        Selection { pod, node, volumes: Vec::new(), claims: Vec::new(), versions: Vec::new() }
+        VolumeSelection { pod, node, volumes: Vec::new(), claims: Vec::new(), versions: Vec::new() }
     }
 }
 
@@ -54,7 +54,7 @@ impl AssumedPvcs {
         node: Arc<str>,
         mut unbound: Vec<Box<str>>,
         found: Vec<Match>,
-    ) -> Selection {
+    ) -> VolumeSelection {
         unbound.retain(|name| !has_match(&found, name));
         let mut select = |name: &str| {
             let key = (pod.namespace.clone(), name.into());
@@ -64,7 +64,7 @@ impl AssumedPvcs {
             version
         };
         let versions = unbound.iter().map(|name| select(name)).collect();
-        Selection { volumes: assume_pvs(storage, found), pod, node, claims: unbound, versions }
+        VolumeSelection { volumes: assume_pvs(storage, found), pod, node, claims: unbound, versions }
     }
 
     /// Returns the version to restore if the write of the selected node fails.

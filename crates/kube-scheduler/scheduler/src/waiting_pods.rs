@@ -113,13 +113,16 @@ impl WaitingPods {
     pub fn record_wait(&self, pod: &PodInfo, status: &str, profiles: &Profiles, metrics: &Metrics, now: Instant) {
         let Some(waiting) = self.by_uid.get(&pod.uid) else { return };
         let waited = now - waiting.since;
-        metrics.point("PreBind", status, &pod.scheduler_name, waited);
+        metrics.record_extension_point("PreBind", status, &pod.scheduler_name, waited);
         let outcome = match status {
             "Success" => "success",
             _ if waited >= profiles.device_timeout(pod) => "timeout",
             _ => "failure",
         };
-        waiting.drivers.iter().for_each(|driver| metrics.prepared(&pod.scheduler_name, driver, outcome, waited));
+        waiting
+            .drivers
+            .iter()
+            .for_each(|driver| metrics.record_device_wait(&pod.scheduler_name, driver, outcome, waited));
     }
 }
 

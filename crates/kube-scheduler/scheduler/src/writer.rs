@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::extender::Extenders;
 use crate::report::Report;
-use crate::volumes::Selection;
+use crate::volumes::VolumeSelection;
 
 /// The longest note that events.k8s.io accepts.
 const MAX_EVENT_NOTE: usize = 1024;
@@ -35,11 +35,11 @@ pub struct Writer {
 
 /// The result of a binding.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Bound {
-    Yes,
+pub enum BindResult {
+    Bound,
     /// The pod was deleted or is already bound, so there is nothing to retry.
     Gone,
-    No,
+    Failed,
 }
 
 impl Writer {
@@ -79,7 +79,7 @@ impl Writer {
                 "Preempted" => ("Preempting", Some(reference(scheduler))),
                 _ => ("Scheduling", None),
             };
-            recorder.act(&reference(about), kind, reason, truncated(note), Some(Action { action, related }));
+            recorder.act(&reference(about), kind, reason, truncate_note(note), Some(Action { action, related }));
         }
     }
 
@@ -91,7 +91,7 @@ impl Writer {
     }
 
     /// Sets `claimRef` on the chosen PVs, and the selected node on the PVCs that need provisioning.
-    pub async fn bind_volumes(&self, selection: &Selection) -> Result<(), String> {
+    pub async fn bind_volumes(&self, selection: &VolumeSelection) -> Result<(), String> {
         for (_, volume) in &selection.volumes {
             let core::PersistentVolume { metadata, spec, .. } = &**volume;
             let (name, claim) =
@@ -136,7 +136,7 @@ impl Writer {
         for demoted in &report.demoted {
             self.patch_status(demoted, json!({"nominatedNodeName": null})).await;
         }
-        if let Some(patch) = waiting_patch(report, Timestamp::now()) {
+        if let Some(patch) = unschedulable_patch(report, Timestamp::now()) {
             self.patch_status(pod, patch).await;
         }
         evicted
@@ -203,7 +203,7 @@ pub(crate) fn error_message(error: &kube::Error) -> String {
 }
 
 /// Returns the status patch for a pod that was not scheduled, or `None` if its status is up to date.
-fn waiting_patch(report: &Report, now: Timestamp) -> Option<Value> {
+fn unschedulable_patch(report: &Report, now: Timestamp) -> Option<Value> {
     let pod = &report.pod;
     let nomination = match &report.nomination {
         Nomination::Set(node) if **node != *pod.nominated_node => Some(json!(&**node)),
@@ -240,11 +240,11 @@ fn reference(pod: &PodInfo) -> core::ObjectReference {
     }
 }
 
-fn truncated(mut note: String) -> String {
-    const MARK: &str = " ...";
+fn truncate_note(mut note: String) -> String {
+    const ELLIPSIS: &str = " ...";
     if note.len() > MAX_EVENT_NOTE {
-        note.truncate(note.floor_char_boundary(MAX_EVENT_NOTE - MARK.len()));
-        note += MARK;
+        note.truncate(note.floor_char_boundary(MAX_EVENT_NOTE - ELLIPSIS.len()));
+        note += ELLIPSIS;
     }
     note
 }
@@ -254,39 +254,43 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use scheduling::pod::Waiting;
+    use scheduling::pod::UnscheduledCondition;
 
     fn report(pod: PodInfo, nomination: Nomination) -> Report {
         let (pod, message) = (Arc::new(pod), "0/1 nodes are available: 1 Insufficient cpu.".into());
         Report { nomination, ..Report::new(pod, "Unschedulable", message) }
     }
 
-    fn existing() -> Option<Box<Waiting>> {
+    fn existing() -> Option<Box<UnscheduledCondition>> {
         let message = "0/1 nodes are available: 1 Insufficient cpu.".into();
-        Some(Box::new(Waiting { reason: "Unschedulable".into(), message, since: Some(Timestamp::UNIX_EPOCH) }))
+        Some(Box::new(UnscheduledCondition {
+            reason: "Unschedulable".into(),
+            message,
+            since: Some(Timestamp::UNIX_EPOCH),
+        }))
     }
 
     #[test]
     fn an_unchanged_condition_is_not_patched() {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
-        let patch = waiting_patch(&report(PodInfo::default(), Nomination::Keep), now).expect("something new");
+        let patch = unschedulable_patch(&report(PodInfo::default(), Nomination::Keep), now).expect("something new");
         assert_eq!(patch["conditions"][0]["lastTransitionTime"], "2026-01-01T00:00:00Z");
         let known = || PodInfo { waiting: existing(), ..PodInfo::default() };
-        assert_eq!(waiting_patch(&report(known(), Nomination::Keep), now), None);
-        assert_eq!(waiting_patch(&report(known(), Nomination::Clear), now), None);
-        let patch = waiting_patch(&report(known(), Nomination::Set("n".into())), now).expect("a nomination");
+        assert_eq!(unschedulable_patch(&report(known(), Nomination::Keep), now), None);
+        assert_eq!(unschedulable_patch(&report(known(), Nomination::Clear), now), None);
+        let patch = unschedulable_patch(&report(known(), Nomination::Set("n".into())), now).expect("a nomination");
         assert_eq!(patch["nominatedNodeName"], "n");
         // The condition stays false, so its `lastTransitionTime` does not change.
         assert_eq!(patch["conditions"][0]["lastTransitionTime"], "1970-01-01T00:00:00Z");
         let nominated = PodInfo { nominated_node: "n".into(), ..known() };
-        let patch = waiting_patch(&report(nominated, Nomination::Clear), now).expect("a change");
+        let patch = unschedulable_patch(&report(nominated, Nomination::Clear), now).expect("a change");
         assert!(patch.as_object().is_some_and(|p| p.contains_key("nominatedNodeName")), "{patch}");
     }
 
     #[test]
     fn long_notes_are_cut() {
-        let note = truncated("é".repeat(MAX_EVENT_NOTE));
+        let note = truncate_note("é".repeat(MAX_EVENT_NOTE));
         assert!(note.len() <= MAX_EVENT_NOTE && note.ends_with("é ..."), "{}", note.len());
-        assert_eq!(truncated("short".into()), "short");
+        assert_eq!(truncate_note("short".into()), "short");
     }
 }

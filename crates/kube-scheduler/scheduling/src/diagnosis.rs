@@ -18,7 +18,7 @@ pub struct Diagnosis {
     /// The plugin, reason and number of consecutive `nodes` with the same rejection. There can be thousands.
     runs: Vec<(&'static str, Arc<Rejection>, usize)>,
     /// The rejection that applies to the nodes that were not evaluated.
-    pub absent: Option<Rejection>,
+    pub unevaluated: Option<Rejection>,
     /// The plugins whose queueing hints decide when the pod is retried.
     pub plugins: BTreeSet<&'static str>,
 }
@@ -45,9 +45,9 @@ impl Diagnosis {
         match &self.pre_filter {
             Some(rejection) => text += &format!(" {rejection}."),
             None => {
-                let lines = self.histogram();
-                if !lines.is_empty() {
-                    text += &format!(" {}.", lines.join(", "));
+                let entries = self.histogram();
+                if !entries.is_empty() {
+                    text += &format!(" {}.", entries.join(", "));
                 }
             }
         }
@@ -62,13 +62,13 @@ impl Diagnosis {
                 *counts.entry(reason).or_default() += nodes;
             }
         }
-        let unseen = self.all_nodes.saturating_sub(self.nodes.len());
-        for reason in self.absent.iter().flat_map(|r| &r.reasons).filter(|_| unseen > 0) {
-            *counts.entry(reason).or_default() += unseen;
+        let unevaluated_count = self.all_nodes.saturating_sub(self.nodes.len());
+        for reason in self.unevaluated.iter().flat_map(|r| &r.reasons).filter(|_| unevaluated_count > 0) {
+            *counts.entry(reason).or_default() += unevaluated_count;
         }
-        let mut lines: Vec<String> = counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-        lines.sort();
-        lines
+        let mut entries: Vec<String> = counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+        entries.sort();
+        entries
     }
 
     /// Returns the rejection of the node at this index, if there is one.
@@ -77,7 +77,7 @@ impl Diagnosis {
     }
 
     pub fn rejected(&self) -> impl Iterator<Item = NodeDiagnosis<'_>> {
-        self.alike().flat_map(|(plugin, rejection, nodes)| {
+        self.groups().flat_map(|(plugin, rejection, nodes)| {
             nodes.iter().map(move |at| NodeDiagnosis { at: *at as usize, plugin, rejection })
         })
     }
@@ -88,14 +88,14 @@ impl Diagnosis {
 
     /// Returns the indexes of the rejected nodes on which preemption might help.
     pub fn resolvable(&self) -> Vec<u32> {
-        self.alike()
+        self.groups()
             .filter(|(_, rejection, _)| rejection.resolvable)
             .map(|(.., nodes)| nodes)
             .collect::<Vec<_>>()
             .concat()
     }
 
-    fn alike(&self) -> impl Iterator<Item = (&'static str, &Rejection, &[u32])> {
+    fn groups(&self) -> impl Iterator<Item = (&'static str, &Rejection, &[u32])> {
         let mut rest = &self.nodes[..];
         self.runs.iter().map(move |(plugin, rejection, count)| {
             (*plugin, &**rejection, rest.split_off(..*count).expect("the runs count the nodes"))
@@ -151,7 +151,7 @@ mod tests {
         );
         let mut some = nodes(&[&["Insufficient cpu"]]);
         some.all_nodes = 3;
-        some.absent = Some(Rejection::unresolvable("node(s) didn't satisfy plugin(s) [NodeAffinity]"));
+        some.unevaluated = Some(Rejection::unresolvable("node(s) didn't satisfy plugin(s) [NodeAffinity]"));
         check(some, "0/3 nodes are available: 1 Insufficient cpu, 2 node(s) didn't satisfy plugin(s) [NodeAffinity].");
         let pre_filter = Some(Rejection::unresolvable("pod affinity terms conflict"));
         check(

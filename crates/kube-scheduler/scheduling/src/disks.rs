@@ -11,16 +11,16 @@ pub struct Disk {
 
 impl Disk {
     pub fn of(spec: &PodSpec) -> Box<[Self]> {
-        spec.volumes.iter().flatten().flat_map(named).collect()
+        spec.volumes.iter().flatten().flat_map(disks_of).collect()
     }
 
-    pub fn clashes(&self, other: &Self) -> bool {
+    pub fn conflicts_with(&self, other: &Self) -> bool {
         self.id == other.id && !(self.is_read_only && other.is_read_only)
     }
 }
 
 /// Returns a volume's disks. A Ceph image gets one per monitor, and an EBS volume never counts as read-only.
-fn named(volume: &Volume) -> Vec<Disk> {
+fn disks_of(volume: &Volume) -> Vec<Disk> {
     let disk = |id: String, read_only: Option<bool>| Disk { id, is_read_only: read_only == Some(true) };
     let mut disks = Vec::new();
     disks.extend(volume.gce_persistent_disk.iter().map(|of| disk(format!("gce {}", of.pd_name), of.read_only)));

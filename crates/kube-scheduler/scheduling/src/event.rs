@@ -40,9 +40,9 @@ pub enum Event<'a> {
 }
 
 impl<'a> Event<'a> {
-    /// The name upstream gives it in `scheduler_queue_incoming_pods_total`.
+    /// Returns the value of the `event` label in `scheduler_queue_incoming_pods_total`.
     pub fn name(&self) -> &'static str {
-        // These are the values of the `event` label in metrics, which are coarser than upstream's.
+        // These names are less specific than upstream's.
         match self {
             Event::NodeAdded(_) => "NodeAdd",
             Event::NodeUpdated { .. } => "NodeUpdate",
@@ -77,7 +77,7 @@ impl<'a> Event<'a> {
 
     /// Whether the event matters only to the plugins of [`crate::plugins::depends_on_other_pods`]. That is true of most
     /// events.
-    pub fn is_about_other_pods(&self) -> bool {
+    pub fn only_affects_pod_counting_plugins(&self) -> bool {
         match self {
             Event::AssignedPodAdded(_) | Event::NodeDeleted => true,
             Event::AssignedPodUpdated { old, new } => old.requests == new.requests,
@@ -86,7 +86,7 @@ impl<'a> Event<'a> {
     }
 
     /// Returns the deleted pod, for a pod deletion.
-    pub fn freed(&self) -> Option<&'a PodInfo> {
+    pub fn deleted_pod(&self) -> Option<&'a PodInfo> {
         match self {
             Event::AssignedPodDeleted(pod) => Some(pod),
             _ => None,

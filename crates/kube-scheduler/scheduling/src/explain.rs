@@ -15,7 +15,7 @@ use crate::schedule::{search, select};
 use crate::snapshot::Snapshot;
 use crate::storage::Claims;
 
-const SHARE: &str = "percentageOfNodesToScore";
+const PERCENTAGE: &str = "percentageOfNodesToScore";
 
 /// The name of a plugin or setting, and its message.
 pub type Reason = (&'static str, String);
@@ -53,9 +53,9 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
     let cycle = Cycle { snapshot, pod };
     let mut explanation = run_filters(profile, cycle);
     let (found, mut attempt) = search(profile, cycle, seed.unwrap_or_default());
-    explanation.tell_of_nomination(cycle, &found);
+    explanation.explain_nomination(cycle, &found);
     match seed {
-        Some(seed) if !found.is_empty() => explanation.choose(profile, cycle, &found, seed),
+        Some(seed) if !found.is_empty() => explanation.explain_selection(profile, cycle, &found, seed),
         _ => explanation.score_all(profile, cycle, found.len()),
     }
     if let Some(error) = attempt.diagnosis.error.take() {
@@ -69,7 +69,7 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
 
 /// These methods rely on `nodes` still being in the snapshot's order.
 impl Explanation {
-    fn tell_of_nomination(&mut self, Cycle { snapshot, pod }: Cycle<'_>, found: &[usize]) {
+    fn explain_nomination(&mut self, Cycle { snapshot, pod }: Cycle<'_>, found: &[usize]) {
         let Some(at) =
             snapshot.node_index(&pod.nominated_node).or_else(|| snapshot.node_index(snapshot.nomination(&pod.uid)?))
         else {
@@ -86,18 +86,18 @@ impl Explanation {
     }
 
     fn score_all(&mut self, profile: &Profile, cycle: Cycle<'_>, found: usize) {
-        let fitting = Vec::from_iter((0..self.nodes.len()).filter(|at| self.nodes[*at].against.is_empty()));
-        self.score(profile, cycle, &fitting);
-        if (2..fitting.len()).contains(&found) {
+        let feasible = Vec::from_iter((0..self.nodes.len()).filter(|at| self.nodes[*at].against.is_empty()));
+        self.score(profile, cycle, &feasible);
+        if (2..feasible.len()).contains(&found) {
             let why = format!(
                 "each scheduling cycle scores a varying subset of {found} of the {} feasible nodes",
-                fitting.len()
+                feasible.len()
             );
-            self.anywhere.push((SHARE, why));
+            self.anywhere.push((PERCENTAGE, why));
         }
     }
 
-    fn choose(&mut self, profile: &Profile, cycle: Cycle<'_>, found: &[usize], seed: u64) {
+    fn explain_selection(&mut self, profile: &Profile, cycle: Cycle<'_>, found: &[usize], seed: u64) {
         self.score(profile, cycle, found);
         let totals = Vec::from_iter(found.iter().map(|at| self.nodes[*at].total()));
         let (chosen, is_nominated) = (*select(found, &totals, seed), self.nodes[found[0]].is_chosen);
@@ -109,16 +109,17 @@ impl Explanation {
                     (at != chosen && result.total() == best).then(|| ("seed", "tied for the highest score".to_owned()))
                 }
                 false if is_nominated => Some(("nominatedNodeName", "not evaluated".to_owned())),
-                false => {
-                    Some((SHARE, format!("not evaluated: the search stopped after {} feasible nodes", found.len())))
-                }
+                false => Some((
+                    PERCENTAGE,
+                    format!("not evaluated: the search stopped after {} feasible nodes", found.len()),
+                )),
             });
         }
     }
 
-    fn score(&mut self, profile: &Profile, cycle: Cycle<'_>, places: &[usize]) {
-        let nodes = Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
-        places.iter().zip(scores(profile, cycle, &nodes)).for_each(|(at, scores)| self.nodes[*at].scores = scores);
+    fn score(&mut self, profile: &Profile, cycle: Cycle<'_>, indexes: &[usize]) {
+        let nodes = Vec::from_iter(indexes.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
+        indexes.iter().zip(scores(profile, cycle, &nodes)).for_each(|(at, scores)| self.nodes[*at].scores = scores);
     }
 
     fn explain_preemption(&mut self, profile: &Profile, attempt: &mut Attempt<'_>) {
@@ -138,7 +139,7 @@ impl Explanation {
 /// Runs `preEnqueue` and every filter on every node.
 fn run_filters(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> Explanation {
     let mut anywhere: Vec<Reason> = Vec::new();
-    anywhere.extend(profile.gate(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
+    anywhere.extend(profile.run_pre_enqueue(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
     let mut against: Vec<Vec<Reason>> = snapshot.nodes().iter().map(|_| Vec::new()).collect();
     for plugin in profile.filters() {
         let (only, mut filter) = match plugin.pre_filter(cycle) {
@@ -151,7 +152,7 @@ fn run_filters(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) ->
             }
         };
         for (node, against) in snapshot.nodes().iter().zip(&mut against) {
-            if let Err(rejection) = verdict(&mut *filter, cycle, node) {
+            if let Err(rejection) = run_filter(&mut *filter, cycle, node) {
                 against.push((plugin.name, rejection.to_string()));
             } else if only.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
                 against.push((plugin.name, "not among the nodes that the pod requires".to_owned()));
@@ -164,19 +165,19 @@ fn run_filters(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) ->
 }
 
 /// Runs a filter on a node, without and then with its nominated pods.
-fn verdict(filter: &mut dyn Filter, Cycle { snapshot, pod }: Cycle<'_>, node: &NodeInfo) -> Result<(), Rejection> {
+fn run_filter(filter: &mut dyn Filter, Cycle { snapshot, pod }: Cycle<'_>, node: &NodeInfo) -> Result<(), Rejection> {
     filter.filter(node)?;
-    let expected = snapshot.nominated(&node.name).iter().filter(|it| it.priority >= pod.priority && it.uid != pod.uid);
-    if expected.clone().next().is_none() {
+    let nominated = snapshot.nominated(&node.name).iter().filter(|it| it.priority >= pod.priority && it.uid != pod.uid);
+    if nominated.clone().next().is_none() {
         return Ok(());
     }
     let mut with_nominated = node.clone();
-    for other in expected.clone() {
+    for other in nominated.clone() {
         filter.add_pod(other, &with_nominated);
         with_nominated.add_pod(other.clone());
     }
     let verdict = filter.filter(&with_nominated);
-    expected.for_each(|other| filter.remove_pod(other, &with_nominated));
+    nominated.for_each(|other| filter.remove_pod(other, &with_nominated));
     verdict
 }
 
@@ -226,11 +227,11 @@ mod tests {
             let nodes = explain(&profile, &snapshot, &pod, Some(seed)).nodes;
             assert_eq!((&nodes[0].node, nodes[0].is_chosen), (&chosen, true));
             let preferred = nodes.iter().find(|result| &*result.node == "n150").expect("all are told of");
-            assert!(preferred.is_chosen || (preferred.scores.is_empty() && preferred.remarks[0].0 == SHARE));
+            assert!(preferred.is_chosen || (preferred.scores.is_empty() && preferred.remarks[0].0 == PERCENTAGE));
             missed += usize::from(!preferred.is_chosen);
         }
         assert!((1..8).contains(&missed), "{missed}");
-        assert_eq!(explain(&profile, &snapshot, &pod, None).anywhere[0].0, SHARE);
+        assert_eq!(explain(&profile, &snapshot, &pod, None).anywhere[0].0, PERCENTAGE);
     }
 
     #[test]
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_has_a_node_could_have_had_others_but_none_that_is_kept() {
+    fn a_bound_pod_is_explained_on_all_nodes_and_respects_nominations() {
         let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), []);
         let all = snapshot.nodes()[2].allocatable.milli_cpu;
         snapshot.nominate("c", sized("heir", all, 0).into());

@@ -18,7 +18,7 @@ pub struct ExtendedRequest {
 }
 
 /// Returns the nonzero requests, in the order in which the containers start.
-pub(crate) fn counted(pod: &Pod) -> Box<[ExtendedRequest]> {
+pub(crate) fn extended_requests(pod: &Pod) -> Box<[ExtendedRequest]> {
     let Some(spec) = &pod.spec else { return Box::default() };
     let init = spec.init_containers.iter().flatten().map(|of| (of, of.restart_policy.as_deref() != Some("Always")));
     let mut all = Vec::new();
@@ -33,5 +33,5 @@ pub(crate) fn counted(pod: &Pod) -> Box<[ExtendedRequest]> {
             request: format!("container-{nth}-request-{at}"),
         }));
     }
-    all.into_iter().filter(|counted| counted.count > 0).collect()
+    all.into_iter().filter(|request| request.count > 0).collect()
 }

@@ -51,8 +51,8 @@ pub trait Filter: Send + Sync {
         None
     }
 
-    /// Whether the result depends only on the node, its pods and the fields that [`PodInfo::has_same_requirements`] compares. It can
-    /// then be cached.
+    /// Whether the result depends only on the node, its pods and the fields that [`PodInfo::has_same_requirements`]
+    /// compares. It can then be cached.
     fn is_local(&self) -> bool {
         false
     }
@@ -64,7 +64,7 @@ pub trait Filter: Send + Sync {
     fn remove_pod(&mut self, _pod: &PodInfo, _node: &NodeInfo) {}
 
     /// Returns the pod counts to cache for equivalent pods: see [`CachedCounts`].
-    fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
 }
@@ -78,11 +78,11 @@ pub trait Score: Send + Sync {
         false
     }
 
-    /// Brings the raw scores of all feasible nodes into 0..=[`MAX_NODE_SCORE`].
+    /// Scales the raw scores of all feasible nodes to the range 0..=[`MAX_NODE_SCORE`].
     fn normalize(&self, _nodes: &[&NodeInfo], _scores: &mut [i64]) {}
 
     /// Returns the pod counts to cache for equivalent pods: see [`CachedCounts`].
-    fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
 }
@@ -113,8 +113,8 @@ pub trait Plugin: Send + Sync {
         PreFilter::Skip
     }
 
-    /// Like [`Plugin::pre_filter`], but updates the cached counts from [`Filter::into_sums`] instead of recounting.
-    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, _kept: CachedCounts<'a>) -> PreFilter<'a> {
+    /// Like [`Plugin::pre_filter`], but updates the cached counts from [`Filter::into_counts`] instead of recounting.
+    fn pre_filter_cached<'a>(&'a self, cycle: Cycle<'a>, _cached: CachedCounts<'a>) -> PreFilter<'a> {
         self.pre_filter(cycle)
     }
 
@@ -122,17 +122,17 @@ pub trait Plugin: Send + Sync {
         None
     }
 
-    /// Like [`Plugin::pre_score`], but updates the cached counts from [`Score::into_sums`] instead of recounting.
-    fn pre_score_again<'a>(
+    /// Like [`Plugin::pre_score`], but updates the cached counts from [`Score::into_counts`] instead of recounting.
+    fn pre_score_cached<'a>(
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        _kept: CachedCounts<'a>,
+        _cached: CachedCounts<'a>,
     ) -> Option<Box<dyn Score + 'a>> {
         self.pre_score(cycle, feasible)
     }
 
-    /// Called when no node fits; may find a way to make one fit.
+    /// Called when no node is feasible. It may preempt pods or release devices to make one feasible.
     fn post_filter(&self, _attempt: &mut Attempt<'_>) -> Option<PostFilter> {
         None
     }
@@ -148,7 +148,7 @@ pub trait Plugin: Send + Sync {
     }
 }
 
-/// Scales so that the highest becomes [`MAX_NODE_SCORE`]; reversed, the lowest is best.
+/// Scales the scores so that the highest becomes [`MAX_NODE_SCORE`]. With `reverse`, the lowest raw score is the best.
 pub fn normalize_to_max(scores: &mut [i64], reverse: bool) {
     let max = scores.iter().copied().max().unwrap_or(0);
     for score in scores {

@@ -1,5 +1,5 @@
-//! Labels as a sorted slice: a pod or node carries a handful, they are read far more often than they are
-//! written, and thousands of them stay in memory.
+//! Labels as a sorted slice, which is smaller than a map. An object has few labels, they are read far more often than
+//! written, and thousands of sets stay in memory.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 /// Sets of up to this many labels are searched linearly.
-const SCANNED: usize = 32;
+const MAX_LINEAR_SCAN: usize = 32;
 
 /// Hashes annotations. Only extenders read them, so the scheduler needs only to detect changes.
 pub fn digest(annotations: Option<&BTreeMap<String, String>>) -> u64 {
@@ -22,7 +22,7 @@ pub struct Labels(Arc<[(Box<str>, Box<str>)]>);
 impl Labels {
     pub fn get(&self, key: &str) -> Option<&str> {
         // A scan compares lengths first, and so reads fewer keys from memory than a binary search.
-        if self.0.len() <= SCANNED {
+        if self.0.len() <= MAX_LINEAR_SCAN {
             return self.iter().find(|(name, _)| *name == key).map(|(_, value)| value);
         }
         self.0.binary_search_by(|(k, _)| (**k).cmp(key)).ok().map(|i| &*self.0[i].1)

@@ -1,4 +1,4 @@
-//! A node with the pods on it and the sums that filtering and scoring read.
+//! A node with its pods, and the resource totals that filters and scores read.
 //!
 //! Invariant: `requested`, `assumed`, `affinity_pods` and `anti_affinity_pods` always follow from `pods`;
 //! they change only in [`NodeInfo::add_pod`] and [`NodeInfo::remove_pod`].
@@ -93,13 +93,13 @@ impl NodeInfo {
     }
 
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
-        let pod = take(&mut self.pods, uid)?;
-        self.requested.withdraw(&pod.requests.exact, self.pods.iter().map(|pod| &pod.requests.exact));
-        self.assumed.withdraw(&pod.requests.assumed, self.pods.iter().map(|pod| &pod.requests.assumed));
+        let pod = remove_by_uid(&mut self.pods, uid)?;
+        self.requested.subtract(&pod.requests.exact, self.pods.iter().map(|pod| &pod.requests.exact));
+        self.assumed.subtract(&pod.requests.assumed, self.pods.iter().map(|pod| &pod.requests.assumed));
         if let Some(affinity) = &pod.pod_affinity {
-            take(&mut self.affinity_pods, uid);
+            remove_by_uid(&mut self.affinity_pods, uid);
             if !affinity.anti_required.is_empty() {
-                take(&mut self.anti_affinity_pods, uid);
+                remove_by_uid(&mut self.anti_affinity_pods, uid);
             }
         }
         Some(pod)
@@ -111,7 +111,7 @@ impl NodeInfo {
     }
 }
 
-fn take(pods: &mut Vec<Arc<PodInfo>>, uid: &str) -> Option<Arc<PodInfo>> {
+fn remove_by_uid(pods: &mut Vec<Arc<PodInfo>>, uid: &str) -> Option<Arc<PodInfo>> {
     let at = pods.iter().position(|p| &*p.uid == uid)?;
     Some(pods.swap_remove(at))
 }

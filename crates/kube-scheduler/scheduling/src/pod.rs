@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
 use crate::disks::Disk;
-use crate::extended_resources::{ExtendedRequest, counted};
+use crate::extended_resources::{ExtendedRequest, extended_requests};
 use crate::labels::{Labels, digest};
 use crate::ports::HostPort;
 use crate::resources::Requests;
@@ -18,7 +18,7 @@ use crate::taints::Toleration;
 
 pub const DEFAULT_SCHEDULER_NAME: &str = "default-scheduler";
 /// The annotation that asks the scheduler to record its decisions about a pod. It needs `--record-decisions-dir`.
-const RECORD: &str = "coxswain.io/record-decisions";
+const RECORD_ANNOTATION: &str = "coxswain.io/record-decisions";
 const PREEMPTED_BY_SCHEDULER: &str = "PreemptionByScheduler";
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -34,7 +34,7 @@ pub struct PodInfo {
     pub scheduler_name: Box<str>,
     /// The name of its PodGroup.
     pub group: Option<Box<str>>,
-    /// The node the pod is bound to; empty while it waits.
+    /// `spec.nodeName`, which is empty until the pod is bound.
     pub node_name: Box<str>,
     /// `status.nominatedNodeName`, or empty.
     pub nominated_node: Box<str>,
@@ -74,11 +74,11 @@ pub struct PodInfo {
     pub preempted: bool,
     /// Whether it has succeeded or failed, and so uses no resources.
     pub finished: bool,
-    /// It has the annotation [`RECORD`].
+    /// Whether it has the [`RECORD_ANNOTATION`].
     pub is_recorded: bool,
     pub generation: Option<i64>,
     /// Its PodScheduled condition, if that is false.
-    pub waiting: Option<Box<Waiting>>,
+    pub waiting: Option<Box<UnscheduledCondition>>,
 }
 
 /// A ResourceClaim of a pod.
@@ -86,12 +86,13 @@ pub struct PodInfo {
 pub struct DeviceClaim {
     /// `None` until it has been created from its template.
     pub name: Option<Box<str>>,
+    /// Whether the ResourceClaim is generated for this pod from a template.
     pub is_own: bool,
 }
 
 /// A PodScheduled condition that is false.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
-pub struct Waiting {
+pub struct UnscheduledCondition {
     pub reason: Box<str>,
     pub message: Box<str>,
     pub since: Option<Timestamp>,
@@ -143,9 +144,9 @@ pub struct SpreadConstraint {
     pub hard: bool,
     pub selector: Selector,
     pub min_domains: i64,
-    /// Count only nodes the pod's node affinity admits.
+    /// `nodeAffinityPolicy: Honor`: only nodes that match the pod's node affinity count.
     pub honor_affinity: bool,
-    /// Count only nodes whose taints the pod tolerates.
+    /// `nodeTaintsPolicy: Honor`: only nodes whose taints the pod tolerates count.
     pub honor_taints: bool,
 }
 
@@ -173,26 +174,26 @@ impl PodInfo {
             tolerations: spec.tolerations.iter().flatten().map(Toleration::from).collect(),
             node_affinity: node_affinity(spec),
             pod_affinity: pod_affinity(spec, &namespace, &labels),
-            spread: spec.topology_spread_constraints.iter().flatten().map(|c| spread(c, &labels)).collect(),
+            spread: spec.topology_spread_constraints.iter().flatten().map(|c| spread_constraint(c, &labels)).collect(),
             images: images(spec),
             gates: spec.scheduling_gates.iter().flatten().map(|g| g.name.as_str().into()).collect(),
             claims: claims(pod, |_| true),
             own_claims: claims(pod, |volume| volume.ephemeral.is_some()),
             disks: Disk::of(spec),
-            migrated: migrated(spec, pod.metadata.namespace.as_deref().unwrap_or_default()),
+            migrated: migrated_volumes(spec, pod.metadata.namespace.as_deref().unwrap_or_default()),
             device_claims: device_claims(pod),
-            extended: counted(pod),
+            extended: extended_requests(pod),
             names_extended_claim: api::extended::status(pod).is_some(),
-            features: features(spec),
+            features: required_features(spec),
             created: pod.metadata.creation_timestamp.as_ref().map(|t| t.0),
             started: status.and_then(|s| s.start_time.as_ref()).map(|t| t.0),
             terminating,
-            preempted: terminating && preempted(status),
+            preempted: terminating && is_preempted(status),
             finished: status.and_then(|s| s.phase.as_deref()).is_some_and(|p| p == "Succeeded" || p == "Failed"),
-            is_recorded: pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RECORD)),
+            is_recorded: pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RECORD_ANNOTATION)),
             annotations: digest(pod.metadata.annotations.as_ref()),
             generation: pod.metadata.generation,
-            waiting: waiting(status),
+            waiting: unscheduled_condition(status),
             namespace,
             labels,
         }
@@ -255,7 +256,7 @@ fn owner(pod: &core::Pod) -> Option<Owner> {
     Some(Owner { kind: owner.kind.as_str().into(), name: owner.name.as_str().into() })
 }
 
-fn migrated(spec: &core::PodSpec, namespace: &str) -> Box<[(Box<str>, Box<str>)]> {
+fn migrated_volumes(spec: &core::PodSpec, namespace: &str) -> Box<[(Box<str>, Box<str>)]> {
     let all = spec.volumes.iter().flatten().filter_map(|volume| crate::migration::inline(volume, namespace));
     all.map(|(driver, handle)| (driver.into(), handle.into())).collect()
 }
@@ -270,22 +271,22 @@ fn device_claims(pod: &core::Pod) -> Box<[DeviceClaim]> {
     entries(pod).filter_map(claim).collect()
 }
 
-fn features(spec: &core::PodSpec) -> Box<[Box<str>]> {
+fn required_features(spec: &core::PodSpec) -> Box<[Box<str>]> {
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
     rules.any(|rule| rule.action == "RestartAllContainers").then(|| RESTART_ALL.into()).into_iter().collect()
 }
 
-fn preempted(status: Option<&core::PodStatus>) -> bool {
+fn is_preempted(status: Option<&core::PodStatus>) -> bool {
     status.and_then(|s| s.conditions.as_ref()).into_iter().flatten().any(|c| {
         c.type_ == "DisruptionTarget" && c.status == "True" && c.reason.as_deref() == Some(PREEMPTED_BY_SCHEDULER)
     })
 }
 
-fn waiting(status: Option<&core::PodStatus>) -> Option<Box<Waiting>> {
+fn unscheduled_condition(status: Option<&core::PodStatus>) -> Option<Box<UnscheduledCondition>> {
     let mut conditions = status.and_then(|s| s.conditions.as_ref()).into_iter().flatten();
     let condition = conditions.find(|c| c.type_ == "PodScheduled" && c.status == "False")?;
-    Some(Box::new(Waiting {
+    Some(Box::new(UnscheduledCondition {
         reason: condition.reason.as_deref().unwrap_or_default().into(),
         message: condition.message.as_deref().unwrap_or_default().into(),
         since: condition.last_transition_time.as_ref().map(|t| t.0),
@@ -299,7 +300,7 @@ fn images(spec: &core::PodSpec) -> Box<[Box<str>]> {
     names.map(|name| normalized_image(name.as_deref().unwrap_or_default()).into()).collect()
 }
 
-/// Node status lists images with their tag; a pod may leave out `:latest`.
+/// Adds `:latest` to an image name without a tag, because the Node status lists images with their tag.
 pub(crate) fn normalized_image(name: &str) -> String {
     match name.rfind(':') {
         Some(colon) if colon > name.rfind('/').unwrap_or(0) => name.to_owned(),
@@ -336,12 +337,18 @@ fn pod_affinity(spec: &core::PodSpec, namespace: &str, labels: &Labels) -> Optio
     let preferred = |list: Option<&Vec<core::WeightedPodAffinityTerm>>| {
         list.into_iter().flatten().map(|w| (i64::from(w.weight), term(&w.pod_affinity_term))).collect()
     };
-    let (near, far) = (affinity.pod_affinity.as_ref(), affinity.pod_anti_affinity.as_ref());
+    let (affinity_terms, anti_terms) = (affinity.pod_affinity.as_ref(), affinity.pod_anti_affinity.as_ref());
     Some(Box::new(PodAffinity {
-        required: required(near.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref())),
-        preferred: preferred(near.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref())),
-        anti_required: required(far.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref())),
-        anti_preferred: preferred(far.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref())),
+        required: required(affinity_terms.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref())),
+        preferred: preferred(
+            affinity_terms.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()),
+        ),
+        anti_required: required(
+            anti_terms.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref()),
+        ),
+        anti_preferred: preferred(
+            anti_terms.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()),
+        ),
     }))
 }
 
@@ -372,7 +379,7 @@ fn affinity_term(term: &core::PodAffinityTerm, namespace: &str, labels: &Labels)
     }
 }
 
-pub(crate) fn spread(constraint: &core::TopologySpreadConstraint, labels: &Labels) -> SpreadConstraint {
+pub(crate) fn spread_constraint(constraint: &core::TopologySpreadConstraint, labels: &Labels) -> SpreadConstraint {
     let mut selector = Selector::new(constraint.label_selector.as_ref());
     for key in
         constraint.match_label_keys.iter().flatten().filter(|key| !is_merged(constraint.label_selector.as_ref(), key))

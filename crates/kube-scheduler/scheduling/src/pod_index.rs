@@ -21,21 +21,21 @@ pub(crate) struct PodIndex(HashMap<u64, NodeCounts>);
 
 impl PodIndex {
     pub fn add(&mut self, node: &str, pod: &PodInfo) {
-        for mark in marks(pod) {
-            *self.0.entry(mark).or_default().entry(node.into()).or_default() += 1;
+        for key in index_keys(pod) {
+            *self.0.entry(key).or_default().entry(node.into()).or_default() += 1;
         }
     }
 
     pub fn remove(&mut self, node: &str, pod: &PodInfo) {
-        for mark in marks(pod) {
-            let hosts = self.0.get_mut(&mark).expect("the pod was counted");
-            let count = hosts.get_mut(node).expect("the pod was counted on this node");
+        for key in index_keys(pod) {
+            let nodes = self.0.get_mut(&key).expect("the pod was counted");
+            let count = nodes.get_mut(node).expect("the pod was counted on this node");
             *count -= 1;
             if *count == 0 {
-                hosts.remove(node);
+                nodes.remove(node);
             }
-            if hosts.is_empty() {
-                self.0.remove(&mark);
+            if nodes.is_empty() {
+                self.0.remove(&key);
             }
         }
     }
@@ -46,17 +46,17 @@ impl PodIndex {
 
     /// Returns a superset of the nodes with matching pods, or `None` if the selector requires no specific label value.
     pub fn selected(&self, namespace: &str, selector: &Selector) -> Option<&NodeCounts> {
-        let each = selector.equalities().map(|label| self.0.get(&mark(namespace, label)).unwrap_or(&NO_NODES));
-        each.min_by_key(|hosts| hosts.len())
+        let each = selector.equalities().map(|label| self.0.get(&label_key(namespace, label)).unwrap_or(&NO_NODES));
+        each.min_by_key(|nodes| nodes.len())
     }
 }
 
-fn marks(pod: &PodInfo) -> impl Iterator<Item = u64> {
-    let labels = pod.labels.iter().map(|label| mark(&pod.namespace, label));
+fn index_keys(pod: &PodInfo) -> impl Iterator<Item = u64> {
+    let labels = pod.labels.iter().map(|label| label_key(&pod.namespace, label));
     labels.chain(pod.pod_affinity.is_some().then_some(WITH_AFFINITY))
 }
 
-fn mark(namespace: &str, label: (&str, &str)) -> u64 {
+fn label_key(namespace: &str, label: (&str, &str)) -> u64 {
     let mut hasher = DefaultHasher::new();
     (namespace, label).hash(&mut hasher);
     hasher.finish()
@@ -75,12 +75,12 @@ mod tests {
         let mut pod_index = PodIndex::default();
         [("a", "x"), ("a", "x"), ("b", "y")].iter().for_each(|(node, app)| pod_index.add(node, &of(app)));
         let selector = Selector::equal_to([("tier", "web"), ("app", "x")]);
-        let hosts =
+        let nodes =
             |pod_index: &PodIndex, namespace: &str| pod_index.selected(namespace, &selector).map(NodeCounts::len);
-        assert_eq!((hosts(&pod_index, "default"), hosts(&pod_index, "other")), (Some(1), Some(0)));
+        assert_eq!((nodes(&pod_index, "default"), nodes(&pod_index, "other")), (Some(1), Some(0)));
         assert_eq!(pod_index.selected("default", &Selector::default().and("app", "x", false)), None);
         pod_index.remove("a", &of("x"));
-        assert_eq!(hosts(&pod_index, "default"), Some(1));
+        assert_eq!(nodes(&pod_index, "default"), Some(1));
         [("a", "x"), ("b", "y")].iter().for_each(|(node, app)| pod_index.remove(node, &of(app)));
         assert!(pod_index.0.is_empty());
     }

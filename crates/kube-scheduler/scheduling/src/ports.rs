@@ -13,7 +13,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// The ports a pod holds on its node: its containers' and its sidecars'.
+    /// Returns the host ports of a pod's containers and sidecars.
     pub fn of(spec: &core::PodSpec) -> Box<[HostPort]> {
         let sidecars = spec.init_containers.iter().flatten();
         let sidecars = sidecars.filter(|c| c.restart_policy.as_deref() == Some("Always"));
@@ -29,8 +29,9 @@ impl HostPort {
         HostPort { port, protocol: or(&declared.protocol, "TCP"), address: or(&declared.host_ip, ANY_ADDRESS) }
     }
 
-    /// Two listeners clash when one of them listens on every address, or both on the same.
-    pub fn clashes(&self, other: &HostPort) -> bool {
+    /// Two host ports conflict if their port and protocol are equal, and their addresses are equal or one is the
+    /// wildcard.
+    pub fn conflicts_with(&self, other: &HostPort) -> bool {
         self.port == other.port
             && self.protocol == other.protocol
             && (self.address == other.address || &*self.address == ANY_ADDRESS || &*other.address == ANY_ADDRESS)

@@ -15,7 +15,7 @@ use crate::plugins::{ArgsError, Row, TABLE, dynamic_resources, volume_binding};
 use crate::pod::{DEFAULT_SCHEDULER_NAME, PodInfo};
 use crate::rejection::Rejection;
 
-/// A change to the default set. A name of `*` in `disabled` clears the point.
+/// The plugins that a profile enables and disables at an extension point. `*` in `disabled` disables all defaults.
 #[derive(Clone, Debug, Default)]
 pub struct PluginSet {
     pub enabled: Vec<(String, Option<i64>)>,
@@ -23,8 +23,8 @@ pub struct PluginSet {
 }
 
 impl PluginSet {
-    /// Whether a plugin is on after this change.
-    pub fn leaves_on(&self, plugin: &str, was_on: bool) -> bool {
+    /// Whether a plugin is enabled after this set is applied, given whether it was before.
+    pub fn is_enabled(&self, plugin: &str, was_on: bool) -> bool {
         self.position(plugin).is_some() || (was_on && !self.disables(plugin))
     }
 
@@ -121,12 +121,12 @@ impl Profile {
             points: Default::default(),
         };
         for (point, _) in Point::ALL {
-            for (row, weight) in chosen(config, table, point) {
+            for (row, weight) in enabled_plugins(config, table, point) {
                 let at = profile.build(row, args(row.name)).map_err(|source| failed(row.name, source))?;
                 profile.points[point as usize].push((at, weight));
             }
         }
-        profile.checked()
+        profile.validate()
     }
 
     /// Builds a plugin, once for all of its points, and returns its index.
@@ -138,21 +138,21 @@ impl Profile {
         Ok(self.plugins.len() - 1)
     }
 
-    fn checked(self) -> Result<Self, ProfileError> {
+    fn validate(self) -> Result<Self, ProfileError> {
         let profile = self.scheduler_name.to_string();
-        match (self.at(Point::QueueSort).count(), self.at(Point::Bind).count()) {
+        match (self.plugins_at(Point::QueueSort).count(), self.plugins_at(Point::Bind).count()) {
             (1, 0) => Err(ProfileError::NoBinder { profile }),
             (1, _) => Ok(self),
             (count, _) => Err(ProfileError::QueueSort { profile, count }),
         }
     }
 
-    pub fn at(&self, point: Point) -> impl Iterator<Item = &NamedPlugin> {
+    pub fn plugins_at(&self, point: Point) -> impl Iterator<Item = &NamedPlugin> {
         self.points[point as usize].iter().map(|(at, _)| &self.plugins[*at])
     }
 
     pub fn has(&self, point: Point, plugin: &str) -> bool {
-        self.at(point).any(|own| own.name == plugin)
+        self.plugins_at(point).any(|own| own.name == plugin)
     }
 
     pub fn queue_sort(&self) -> &NamedPlugin {
@@ -160,11 +160,11 @@ impl Profile {
     }
 
     pub fn filters(&self) -> impl Iterator<Item = &NamedPlugin> {
-        self.at(Point::Filter)
+        self.plugins_at(Point::Filter)
     }
 
     pub fn post_filters(&self) -> impl Iterator<Item = &NamedPlugin> {
-        self.at(Point::PostFilter)
+        self.plugins_at(Point::PostFilter)
     }
 
     pub fn scores(&self) -> impl Iterator<Item = (&NamedPlugin, i64)> {
@@ -172,13 +172,13 @@ impl Profile {
     }
 
     /// Runs `preEnqueue`, and returns the first rejection.
-    pub fn gate(&self, pod: &PodInfo) -> Option<(&'static str, Rejection)> {
-        self.at(Point::PreEnqueue).find_map(|plugin| Some((plugin.name, plugin.pre_enqueue(pod).err()?)))
+    pub fn run_pre_enqueue(&self, pod: &PodInfo) -> Option<(&'static str, Rejection)> {
+        self.plugins_at(Point::PreEnqueue).find_map(|plugin| Some((plugin.name, plugin.pre_enqueue(pod).err()?)))
     }
 
     /// Runs `permit`. Returns the first denial, or else the shortest wait, or `None` if all plugins allow the pod.
     pub fn run_permit(&self, cycle: Cycle<'_>, node: &NodeInfo) -> Option<(&'static str, Permit)> {
-        let answers = self.at(Point::Permit).map(|plugin| (plugin.name, plugin.permit(cycle, node)));
+        let answers = self.plugins_at(Point::Permit).map(|plugin| (plugin.name, plugin.permit(cycle, node)));
         answers.filter(|(_, permit)| *permit != Permit::Allow).min_by_key(|(_, permit)| match permit {
             Permit::Wait(longest) => Some(*longest),
             _ => None,
@@ -197,21 +197,22 @@ impl Default for Profile {
     }
 }
 
-/// The plugins of one point with their weights: `multiPoint` changes the defaults, and the point's own set changes that.
-fn chosen<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'a Row, i64)> {
+/// Returns the plugins of one extension point with their weights. `multiPoint` overrides the defaults, and the point's
+/// own set overrides `multiPoint`.
+fn enabled_plugins<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'a Row, i64)> {
     let (common, own) = (&config.multi_point, config.points.get(&point).cloned().unwrap_or_default());
     let named = || own.enabled.iter().chain(&common.enabled);
-    let mut chosen = Vec::new();
+    let mut enabled = Vec::new();
     for row in table.iter().filter(|row| row.points.contains(&point)) {
-        if own.leaves_on(row.name, common.leaves_on(row.name, true)) {
+        if own.is_enabled(row.name, common.is_enabled(row.name, true)) {
             let given = named().find(|(name, _)| name == row.name);
-            chosen.push((row, given.map_or(row.weight, |(_, weight)| weight.unwrap_or(1).max(1))));
+            enabled.push((row, given.map_or(row.weight, |(_, weight)| weight.unwrap_or(1).max(1))));
         }
     }
     if point == Point::Filter {
-        chosen.sort_by_key(|(row, _)| filter_order(row.name, common, &own));
+        enabled.sort_by_key(|(row, _)| filter_order(row.name, common, &own));
     }
-    chosen
+    enabled
 }
 
 /// Returns a filter's sort key. The order matters because only a node's first rejection is reported. Already enabled
@@ -219,7 +220,7 @@ fn chosen<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'
 /// the point.
 fn filter_order(plugin: &str, common: &PluginSet, own: &PluginSet) -> (u8, Option<usize>) {
     match own.position(plugin) {
-        Some(at) if common.leaves_on(plugin, true) && !own.disables(plugin) => (0, Some(at)),
+        Some(at) if common.is_enabled(plugin, true) && !own.disables(plugin) => (0, Some(at)),
         None => (1, common.position(plugin).filter(|_| common.disables(plugin))),
         Some(at) => (2, Some(at)),
     }

@@ -1,5 +1,5 @@
-//! Quantities as the integers scheduling counts in. Fractions round away from zero, as upstream's `Value` and
-//! `MilliValue` do, so a pod is never promised less than it asked for.
+//! Converts quantities to integers. Fractions round away from zero, like upstream's `Value` and `MilliValue`, so that a
+//! request is never rounded down.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 

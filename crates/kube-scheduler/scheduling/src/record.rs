@@ -22,7 +22,7 @@ pub struct Record {
 impl Record {
     pub fn read(json: &[u8]) -> serde_json::Result<Self> {
         let mut record: Self = codec::from_slice(json)?;
-        record.snapshot.recount();
+        record.snapshot.rebuild_pod_index();
         Ok(record)
     }
 
@@ -72,7 +72,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_record_comes_to_the_same() {
+    fn a_replay_gives_the_recorded_outcome() {
         let db =
             PodInfo { labels: pod("x", json!({"metadata": {"labels": {"app": "db"}}})).labels, ..sized("db", 3000, 0) };
         let pods = [("a", db), ("b", sized("y", 3000, 5)), ("c", sized("z", 3000, 5))];

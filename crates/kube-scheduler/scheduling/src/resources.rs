@@ -33,7 +33,7 @@ impl Resources {
         let mut resources = Resources::default();
         for (name, quantity) in list.into_iter().flatten() {
             let amount = if name == CPU { milli_value(quantity) } else { value(quantity) };
-            *resources.slot(name) = amount;
+            *resources.amount_mut(name) = amount;
         }
         resources
     }
@@ -47,7 +47,7 @@ impl Resources {
         }
     }
 
-    fn slot(&mut self, name: &str) -> &mut i64 {
+    fn amount_mut(&mut self, name: &str) -> &mut i64 {
         match name {
             CPU => &mut self.milli_cpu,
             MEMORY => &mut self.memory,
@@ -66,7 +66,7 @@ impl Resources {
     }
 
     /// Subtracts `part` from a sum. A sum that has saturated is inexact, and is recomputed from `rest`.
-    pub fn withdraw<'a>(&mut self, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
+    pub fn subtract<'a>(&mut self, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
         let amounts = [&self.milli_cpu, &self.memory, &self.ephemeral_storage].into_iter().chain(self.scalars.values());
         if amounts.max() == Some(&i64::MAX) {
             *self = Self::default();
@@ -76,7 +76,7 @@ impl Resources {
         self.scalars.retain(|_, amount| *amount != 0);
     }
 
-    pub fn maximum(&mut self, other: &Resources) {
+    pub fn raise_to(&mut self, other: &Resources) {
         self.combine(other, i64::max);
     }
 
@@ -85,7 +85,7 @@ impl Resources {
         self.memory = with(self.memory, other.memory);
         self.ephemeral_storage = with(self.ephemeral_storage, other.ephemeral_storage);
         for (name, amount) in &other.scalars {
-            let slot = self.slot(name);
+            let slot = self.amount_mut(name);
             *slot = with(*slot, *amount);
         }
     }
@@ -102,7 +102,7 @@ impl Resources {
     }
 }
 
-/// A pod's requests: exact for filtering, and with defaults for what was left out for scoring.
+/// A pod's requests. Filters use `exact`. Scores use `assumed`, which has defaults for missing CPU and memory requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Requests {
     pub exact: Resources,
@@ -127,9 +127,9 @@ pub fn limits(mut spec: core::PodSpec) -> Resources {
     total
 }
 
-/// The larger of what runs together at the end (containers and sidecars) and the peak of any init container
-/// with the sidecars started before it; a pod-level request overrides, the overhead comes on top.
-fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
+/// Computes a pod's requests: the sum of its containers and sidecars or, if larger, the peak of any init container plus
+/// the sidecars started before it. Pod-level requests override that, and the overhead is added.
+fn pod_requests(pod: &core::Pod, with_defaults: bool) -> Resources {
     let Some(spec) = &pod.spec else { return Resources::default() };
     let pod_level = spec.resources.as_ref().and_then(|r| r.requests.as_ref());
     let status = pod.status.as_ref();
@@ -137,9 +137,10 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
         let list = container.resources.as_ref().and_then(|r| r.requests.as_ref());
         let mut requests = Resources::new(list);
         if let Some(status) = statuses.into_iter().flatten().find(|s| s.name == container.name) {
-            requests = held(pod, requests, status.allocated_resources.as_ref(), status.resources.as_ref());
+            requests =
+                effective_requests(pod, requests, status.allocated_resources.as_ref(), status.resources.as_ref());
         }
-        if fill { requests.or_defaults(list) } else { requests }
+        if with_defaults { requests.or_defaults(list) } else { requests }
     };
     let mut total = Resources::default();
     for container in &spec.containers {
@@ -151,14 +152,14 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
         if container.restart_policy.as_deref() == Some("Always") {
             total.add(&requests);
             sidecars.add(&requests);
-            peak.maximum(&sidecars);
+            peak.raise_to(&sidecars);
         } else {
             let mut here = sidecars.clone();
             here.add(&requests);
-            peak.maximum(&here);
+            peak.raise_to(&here);
         }
     }
-    total.maximum(&peak);
+    total.raise_to(&peak);
     override_with_pod_level(&mut total, pod_level, pod);
     total.add(&Resources::new(spec.overhead.as_ref()));
     total
@@ -166,16 +167,16 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
 
 /// Returns the maximum of the requested, allocated and actual resources, which differ during a resize. An infeasible
 /// request does not count.
-fn held(
+fn effective_requests(
     pod: &core::Pod,
-    asked: Resources,
+    requested: Resources,
     allocated: Option<&List>,
-    in_force: Option<&core::ResourceRequirements>,
+    actual: Option<&core::ResourceRequirements>,
 ) -> Resources {
-    let mut held = if in_force.is_some() && is_infeasible(pod) { Resources::default() } else { asked };
-    held.maximum(&Resources::new(allocated));
-    held.maximum(&Resources::new(in_force.and_then(|r| r.requests.as_ref())));
-    held
+    let mut effective = if actual.is_some() && is_infeasible(pod) { Resources::default() } else { requested };
+    effective.raise_to(&Resources::new(allocated));
+    effective.raise_to(&Resources::new(actual.and_then(|r| r.requests.as_ref())));
+    effective
 }
 
 fn is_infeasible(pod: &core::Pod) -> bool {
@@ -186,11 +187,11 @@ fn is_infeasible(pod: &core::Pod) -> bool {
 fn override_with_pod_level(total: &mut Resources, pod_level: Option<&List>, pod: &core::Pod) {
     let mut given = Resources::new(pod_level);
     if let Some(status) = &pod.status {
-        given = held(pod, given, status.allocated_resources.as_ref(), status.resources.as_ref());
+        given = effective_requests(pod, given, status.allocated_resources.as_ref(), status.resources.as_ref());
     }
     for name in pod_level.into_iter().flatten().map(|(name, _)| name) {
         if name == CPU || name == MEMORY || name.starts_with("hugepages-") {
-            *total.slot(name) = given.get(name);
+            *total.amount_mut(name) = given.get(name);
         }
     }
 }
@@ -261,17 +262,17 @@ mod tests {
     }
 
     #[test]
-    fn a_vast_part_does_not_take_the_rest_along() {
+    fn removing_a_huge_request_restores_the_exact_sum() {
         let [small, vast] = [5, i64::MAX].map(|memory| Resources { memory, ..Resources::default() });
         let mut sum = small.clone();
         sum.add(&vast);
-        sum.withdraw(&vast, [&small].into_iter());
+        sum.subtract(&vast, [&small].into_iter());
         assert_eq!(sum.memory, 5);
     }
 
     #[test]
     fn a_resize_that_cannot_be_done_takes_no_room() {
-        let (asked, has) = (json!({"requests": {"cpu": "50"}}), json!({"requests": {"cpu": "1"}}));
+        let (requested, has) = (json!({"requests": {"cpu": "50"}}), json!({"requests": {"cpu": "1"}}));
         for (reason, expected) in [("Infeasible", 1000), ("Deferred", 50_000)] {
             let status = json!({
                 "conditions": [{"type": "PodResizePending", "status": "True", "reason": reason}],
@@ -280,8 +281,8 @@ mod tests {
                     {"name": "a", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": has},
                 ],
             });
-            let whole = json!({"containers": [{"name": "a"}], "resources": asked});
-            for spec in [json!({"containers": [{"name": "a", "resources": asked}]}), whole] {
+            let whole = json!({"containers": [{"name": "a"}], "resources": requested});
+            for spec in [json!({"containers": [{"name": "a", "resources": requested}]}), whole] {
                 let pod: core::Pod = serde_json::from_value(json!({"spec": spec, "status": status})).expect("a pod");
                 assert_eq!(Requests::new(&pod).exact.milli_cpu, expected, "{reason}: {spec}");
             }

@@ -13,9 +13,9 @@ use crate::rejection::Rejection;
 use crate::snapshot::{PodChange, Snapshot};
 
 /// How many sets of equivalent pods are cached. The least recently used is dropped.
-const REMEMBERED: usize = 16;
+const MAX_CACHED_CLASSES: usize = 16;
 /// How many distinct rejections are interned per set of pods. Most have two or three.
-const SHARED: usize = 64;
+const MAX_INTERNED_REJECTIONS: usize = 64;
 
 /// The plugin that rejected a node, and its reason.
 pub(crate) type PluginRejection = (&'static str, Arc<Rejection>);
@@ -23,7 +23,7 @@ pub(crate) type PluginRejection = (&'static str, Arc<Rejection>);
 /// The pod counts that a plugin computed for an equivalent pod, and the pods that were added or removed since.
 pub struct CachedCounts<'a> {
     pub sums: Box<dyn Any + Send>,
-    pub moves: vec_deque::Iter<'a, PodChange>,
+    pub pod_changes: vec_deque::Iter<'a, PodChange>,
 }
 
 #[derive(Default)]
@@ -43,9 +43,9 @@ impl ResultCache {
 struct Lru<T>(Vec<(PodInfo, T)>);
 
 impl<T: Default> Lru<T> {
-    fn of(&mut self, pod: &PodInfo, alike: fn(&PodInfo, &PodInfo) -> bool) -> &mut T {
-        let at = self.0.iter().position(|(known, _)| alike(known, pod)).unwrap_or_else(|| {
-            self.0.truncate(REMEMBERED - 1);
+    fn of(&mut self, pod: &PodInfo, is_equivalent: fn(&PodInfo, &PodInfo) -> bool) -> &mut T {
+        let at = self.0.iter().position(|(known, _)| is_equivalent(known, pod)).unwrap_or_else(|| {
+            self.0.truncate(MAX_CACHED_CLASSES - 1);
             self.0.push((pod.clone(), T::default()));
             self.0.len() - 1
         });
@@ -57,20 +57,20 @@ impl<T: Default> Lru<T> {
 /// The cached pod counts for pods that are equivalent to every plugin.
 #[derive(Default)]
 pub(crate) struct PodCounts {
-    pub filters: Sums,
-    pub scores: Sums,
+    pub filters: CountsByPlugin,
+    pub scores: CountsByPlugin,
 }
 
 /// Each plugin's counts, and the snapshot's number of pod changes when they were computed.
 #[derive(Default)]
-pub(crate) struct Sums(Vec<(&'static str, u64, Box<dyn Any + Send>)>);
+pub(crate) struct CountsByPlugin(Vec<(&'static str, u64, Box<dyn Any + Send>)>);
 
-impl Sums {
+impl CountsByPlugin {
     /// Removes and returns a plugin's counts, if the snapshot still has all pod changes since.
     pub fn take<'a>(&mut self, plugin: &'static str, snapshot: &'a Snapshot) -> Option<CachedCounts<'a>> {
         let at = self.0.iter().position(|(of, ..)| *of == plugin)?;
-        let (_, moves, sums) = self.0.swap_remove(at);
-        Some(CachedCounts { sums, moves: snapshot.pod_changes_since(moves)? })
+        let (_, pod_changes, sums) = self.0.swap_remove(at);
+        Some(CachedCounts { sums, pod_changes: snapshot.pod_changes_since(pod_changes)? })
     }
 
     pub fn put(&mut self, plugin: &'static str, snapshot: &Snapshot, sums: Box<dyn Any + Send>) {
@@ -92,12 +92,12 @@ pub(crate) struct LocalResults {
 
 impl LocalResults {
     /// Interns a rejection, so that equal ones share an allocation.
-    pub fn share(&mut self, rejection: Rejection) -> Arc<Rejection> {
+    pub fn intern(&mut self, rejection: Rejection) -> Arc<Rejection> {
         if let Some(known) = self.rejections.iter().find(|known| ***known == rejection) {
             return known.clone();
         }
         let new = Arc::new(rejection);
-        if self.rejections.len() < SHARED {
+        if self.rejections.len() < MAX_INTERNED_REJECTIONS {
             self.rejections.push(new.clone());
         }
         new
@@ -129,7 +129,7 @@ impl<V: PartialEq, T> ByNode<V, T> {
 
 impl ByNode<u64, i64> {
     #[inline]
-    pub fn get_or(&mut self, at: usize, version: u64, find: impl FnOnce() -> i64) -> i64 {
+    pub fn get_or_compute(&mut self, at: usize, version: u64, find: impl FnOnce() -> i64) -> i64 {
         self.get(at, version).copied().unwrap_or_else(|| {
             let found = find();
             self.put(at, version, found);

@@ -1,4 +1,4 @@
-//! One scheduling cycle: filter, score, select; or say why not and whether evicting would help.
+//! One scheduling cycle: filters and scores the nodes and selects one. If none is feasible, it runs `postFilter`.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use crate::snapshot::Snapshot;
 const MIN_FEASIBLE_NODES: usize = 100;
 const MIN_FEASIBLE_PERCENTAGE: usize = 5;
 
-/// What to do with a pod.
+/// The outcome of a scheduling cycle, with the numbers of evaluated and feasible nodes.
 #[derive(Debug)]
 pub struct Decision {
     pub outcome: Outcome,
@@ -35,7 +35,7 @@ pub enum Outcome {
     Bind(Arc<str>),
     /// The feasible nodes and their scores, for extenders to choose from.
     Candidates(Vec<(Arc<str>, i64)>),
-    /// No node fits; the pod waits, perhaps for victims to leave.
+    /// No node is feasible. The `postFilter` result may name pods to preempt.
     Unfit(Box<Diagnosis>, PostFilter),
     /// There is no node at all.
     NoNodes,
@@ -88,12 +88,12 @@ impl Stage {
         Self { point, plugin: Some(plugin), status }
     }
 
-    fn whole(point: &'static str, is_success: bool) -> Self {
+    fn of_point(point: &'static str, is_success: bool) -> Self {
         Self { point, plugin: None, status: if is_success { "Success" } else { "Unschedulable" } }
     }
 }
 
-/// Decides for one pod. The same arguments always give the same decision.
+/// Runs a scheduling cycle without a cache. The same arguments always give the same decision.
 pub fn schedule(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64) -> Decision {
     decide(profile, snapshot, pod, seed, None, false, &mut |_| {})
 }
@@ -109,7 +109,8 @@ pub fn candidates(
     decide(profile, snapshot, pod, seed, Some(cache), true, &mut |_| {})
 }
 
-/// Runs [`candidates`] if `all`, else [`schedule`]. `passed` is called after each stage, for metrics.
+/// Runs a scheduling cycle. With `all`, it returns every feasible node instead of selecting one. `on_stage` is called
+/// after each stage, for metrics.
 pub fn decide(
     profile: &Profile,
     snapshot: &Snapshot,
@@ -117,7 +118,7 @@ pub fn decide(
     seed: u64,
     cache: Option<&mut ResultCache>,
     all: bool,
-    passed: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(Stage),
 ) -> Decision {
     if snapshot.nodes().is_empty() {
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
@@ -125,21 +126,21 @@ pub fn decide(
     let cycle = Cycle { snapshot, pod };
     let mut attempt = Attempt::new(cycle, seed);
     let (class, mut group) = cache.map(|cache| cache.of(pod)).unzip();
-    let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), passed);
+    let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), on_stage);
     let evaluated = feasible.len() + attempt.diagnosis.count();
     let mut post_filter = None;
     if attempt.diagnosis.error.is_some() {
         post_filter = Some(PostFilter { nomination: Nomination::Clear, ..PostFilter::default() });
     } else if feasible.is_empty() {
         post_filter = profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt));
-        passed(Stage::whole(
+        on_stage(Stage::of_point(
             "PostFilter",
             post_filter.as_ref().is_some_and(|post| matches!(post.nomination, Nomination::Set(_))),
         ));
     }
     let Attempt { diagnosis, filters, class, .. } = attempt;
     for (plugin, filter) in filters {
-        if let (Some(group), Some(sums)) = (&mut group, filter.into_sums()) {
+        if let (Some(group), Some(sums)) = (&mut group, filter.into_counts()) {
             group.filters.put(plugin, snapshot, sums);
         }
     }
@@ -147,16 +148,16 @@ pub fn decide(
     let outcome = match feasible.as_slice() {
         [] => Outcome::Unfit(diagnosis.into(), post_filter.unwrap_or_default()),
         several if all => {
-            let totals = total_scores(profile, cycle, several, class, group, passed);
+            let totals = total_scores(profile, cycle, several, class, group, on_stage);
             Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect())
         }
         [only] => Outcome::Bind(name(*only)),
         several => {
-            Outcome::Bind(name(*select(several, &total_scores(profile, cycle, several, class, group, passed), seed)))
+            Outcome::Bind(name(*select(several, &total_scores(profile, cycle, several, class, group, on_stage), seed)))
         }
     };
     if feasible.len() > 1 {
-        passed(Stage::whole("Score", true));
+        on_stage(Stage::of_point("Score", true));
     }
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
@@ -172,12 +173,12 @@ pub fn rejected_by_extenders(
     profile: &Profile,
     cycle: Cycle<'_>,
     seed: u64,
-    refused: impl Fn(&str) -> Option<Rejection>,
+    rejection_of: impl Fn(&str) -> Option<Rejection>,
 ) -> Outcome {
     let (feasible, mut attempt) = search(profile, cycle, seed);
     let mut may_preempt = attempt.diagnosis.error.is_none();
     for at in feasible {
-        match refused(&cycle.snapshot.nodes()[at].name) {
+        match rejection_of(&cycle.snapshot.nodes()[at].name) {
             Some(why) => attempt.diagnosis.reject(at, "Extender", &Arc::new(why)),
             // This node has become feasible meanwhile, so there is no need to preempt.
             None => may_preempt = false,
@@ -192,10 +193,10 @@ pub fn rejected_by_extenders(
 /// Whether a pod that has waited for its claims on a reserved node can still run there. Filters about other pods are
 /// not repeated, because its volumes could not move to another node.
 pub fn still_fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
-    const ASKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
+    const RECHECKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
     let Some(node) = snapshot.node(node) else { return false };
-    let mut asked = profile.filters().filter(|plugin| ASKED.contains(&plugin.name));
-    asked.all(|plugin| match plugin.pre_filter(Cycle { snapshot, pod }) {
+    let mut plugins = profile.filters().filter(|plugin| RECHECKED.contains(&plugin.name));
+    plugins.all(|plugin| match plugin.pre_filter(Cycle { snapshot, pod }) {
         PreFilter::Skip => true,
         PreFilter::Check(filter) => filter.filter(node).is_ok(),
         PreFilter::Only(names, filter) => names.contains(&*node.name) && filter.filter(node).is_ok(),
@@ -209,10 +210,10 @@ fn filter<'a>(
     attempt: &mut Attempt<'a>,
     class: Option<&'a mut LocalResults>,
     group: Option<&mut PodCounts>,
-    passed: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(Stage),
 ) -> Vec<usize> {
-    let candidates = pre_filter(profile, attempt, group, passed);
-    passed(Stage::whole("PreFilter", candidates.is_ok()));
+    let candidates = pre_filter(profile, attempt, group, on_stage);
+    on_stage(Stage::of_point("PreFilter", candidates.is_ok()));
     match candidates {
         Ok(candidates) => {
             attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
@@ -222,15 +223,15 @@ fn filter<'a>(
             let error = attempt.filters.iter().find_map(|(plugin, filter)| Some((*plugin, filter.error()?.to_owned())));
             if error.is_some() {
                 attempt.diagnosis.error = error;
-                passed(Stage { point: "Filter", plugin: None, status: "Error" });
+                on_stage(Stage { point: "Filter", plugin: None, status: "Error" });
                 return Vec::new();
             }
-            passed(Stage::whole("Filter", true));
+            on_stage(Stage::of_point("Filter", true));
             feasible
         }
         Err((plugin, rejection)) => {
             attempt.diagnosis.plugins.insert(plugin);
-            attempt.diagnosis.absent = Some(rejection.clone());
+            attempt.diagnosis.unevaluated = Some(rejection.clone());
             attempt.diagnosis.pre_filter = Some(rejection);
             Vec::new()
         }
@@ -242,14 +243,14 @@ fn pre_filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
     mut group: Option<&mut PodCounts>,
-    passed: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(Stage),
 ) -> Result<Cow<'a, [u32]>, (&'static str, Rejection)> {
     let Cycle { snapshot, .. } = attempt.cycle;
     let mut only: Option<(BTreeSet<&str>, Vec<&'static str>)> = None;
     for plugin in profile.filters() {
-        let kept = group.as_deref_mut().and_then(|group| group.filters.take(plugin.name, snapshot));
-        let first = match kept {
-            Some(kept) => plugin.pre_filter_again(attempt.cycle, kept),
+        let cached = group.as_deref_mut().and_then(|group| group.filters.take(plugin.name, snapshot));
+        let first = match cached {
+            Some(cached) => plugin.pre_filter_cached(attempt.cycle, cached),
             None => plugin.pre_filter(attempt.cycle),
         };
         let status = match first {
@@ -257,7 +258,7 @@ fn pre_filter<'a>(
             PreFilter::Reject(_) => "UnschedulableAndUnresolvable",
             _ => "Success",
         };
-        passed(Stage::of("PreFilter", plugin.name, status));
+        on_stage(Stage::of("PreFilter", plugin.name, status));
         match first {
             PreFilter::Skip => {}
             PreFilter::Check(filter) => attempt.filters.push((plugin.name, filter)),
@@ -274,9 +275,9 @@ fn pre_filter<'a>(
             PreFilter::Reject(rejection) => return Err((plugin.name, rejection)),
         }
     }
-    let Some((names, by)) = only else { return Ok(snapshot.in_order().into()) };
+    let Some((names, by)) = only else { return Ok(snapshot.zone_order().into()) };
     let reason = format!("node(s) didn't satisfy plugin(s) [{}]", by.join(" "));
-    attempt.diagnosis.absent = Some(Rejection::unresolvable(reason));
+    attempt.diagnosis.unevaluated = Some(Rejection::unresolvable(reason));
     attempt.diagnosis.plugins.extend(by);
     Ok(names.iter().filter_map(|name| snapshot.node_index(name)).map(|at| at as u32).collect())
 }
@@ -290,7 +291,7 @@ fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32
     {
         return vec![nominated];
     }
-    let wanted = wanted_nodes(profile.percentage_of_nodes_to_score, candidates.len());
+    let wanted = feasible_node_limit(profile.percentage_of_nodes_to_score, candidates.len());
     let start = if candidates.is_empty() { 0 } else { mix(attempt.seed) as usize % candidates.len() };
     let mut feasible = Vec::with_capacity(wanted);
     for mut rest in [&candidates[start..], &candidates[..start]] {
@@ -308,7 +309,7 @@ fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32
 }
 
 /// Returns how many feasible nodes end the search. The default percentage shrinks as the cluster grows.
-fn wanted_nodes(percentage: Option<u8>, nodes: usize) -> usize {
+fn feasible_node_limit(percentage: Option<u8>, nodes: usize) -> usize {
     if nodes < MIN_FEASIBLE_NODES {
         return nodes.max(1);
     }
@@ -323,45 +324,45 @@ fn wanted_nodes(percentage: Option<u8>, nodes: usize) -> usize {
 fn total_scores(
     profile: &Profile,
     cycle: Cycle<'_>,
-    places: &[usize],
+    indexes: &[usize],
     mut class: Option<&mut LocalResults>,
     mut group: Option<&mut PodCounts>,
-    passed: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(Stage),
 ) -> Vec<i64> {
-    let nodes: &[&NodeInfo] = &Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
+    let nodes: &[&NodeInfo] = &Vec::from_iter(indexes.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
     let (mut totals, mut scorers) = (vec![0; nodes.len()], Vec::new());
     for (plugin, weight) in profile.scores() {
-        let kept = group.as_deref_mut().and_then(|group| group.scores.take(plugin.name, cycle.snapshot));
-        let scorer = match kept {
-            Some(kept) => plugin.pre_score_again(cycle, nodes, kept),
+        let cached = group.as_deref_mut().and_then(|group| group.scores.take(plugin.name, cycle.snapshot));
+        let scorer = match cached {
+            Some(cached) => plugin.pre_score_cached(cycle, nodes, cached),
             None => plugin.pre_score(cycle, nodes),
         };
-        passed(Stage::of("PreScore", plugin.name, if scorer.is_some() { "Success" } else { "Skip" }));
+        on_stage(Stage::of("PreScore", plugin.name, if scorer.is_some() { "Success" } else { "Skip" }));
         scorers.extend(scorer.map(|scorer| (plugin, weight, scorer)));
     }
-    passed(Stage::whole("PreScore", true));
+    on_stage(Stage::of_point("PreScore", true));
     for (plugin, weight, scorer) in scorers {
         let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
             Some(class) => {
                 let known = class.scores.entry(plugin.name).or_default();
                 let score = |(at, node): (&usize, &&NodeInfo)| {
-                    known.get_or(*at, cycle.snapshot.version(*at), || scorer.score(node))
+                    known.get_or_compute(*at, cycle.snapshot.version(*at), || scorer.score(node))
                 };
-                places.iter().zip(nodes).map(score).collect()
+                indexes.iter().zip(nodes).map(score).collect()
             }
             None => nodes.iter().map(|node| scorer.score(node)).collect(),
         };
         scorer.normalize(nodes, &mut scores);
         totals.iter_mut().zip(scores).for_each(|(total, score)| *total += score * weight);
-        passed(Stage::of("Score", plugin.name, "Success"));
-        if let (Some(group), Some(sums)) = (&mut group, scorer.into_sums()) {
+        on_stage(Stage::of("Score", plugin.name, "Success"));
+        if let (Some(group), Some(sums)) = (&mut group, scorer.into_counts()) {
             group.scores.put(plugin.name, cycle.snapshot, sums);
         }
     }
     totals
 }
 
-/// The best node; among equals the seed decides.
+/// Returns the node with the highest total score. The seed breaks ties.
 pub fn select<'a, T>(nodes: &'a [T], totals: &[i64], seed: u64) -> &'a T {
     let best = totals.iter().copied().max().expect("there is a node");
     let equals: Vec<usize> = (0..nodes.len()).filter(|i| totals[*i] == best).collect();

@@ -64,7 +64,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// What an absent selector means to the scheduler: no object matches.
+    /// Returns the selector that matches no object, which is what an absent selector means to the scheduler.
     pub fn nothing() -> Self {
         Selector { requirements: Box::new([Requirement { key: "".into(), operator: Operator::Never }]) }
     }
@@ -77,12 +77,12 @@ impl Selector {
         Selector { requirements: labels.chain(expressions).collect() }
     }
 
-    /// Equality on every given pair, as in a Service's selector.
+    /// Returns the selector that requires every given label, like a Service's selector.
     pub fn equal_to<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         Selector { requirements: pairs.into_iter().map(|(k, v)| equals(k, v)).collect() }
     }
 
-    /// The selector that also demands `key` to have (or not to have) `value`.
+    /// Adds the requirement that `key` has `value` or, if `wanted` is false, does not have it.
     pub fn and(self, key: &str, value: &str, wanted: bool) -> Self {
         let set: Box<[Box<str>]> = Box::new([value.into()]);
         let operator = if wanted { Operator::In(set) } else { Operator::NotIn(set) };
@@ -91,8 +91,8 @@ impl Selector {
         Selector { requirements: requirements.into() }
     }
 
-    /// Both selectors must match.
-    pub fn both(self, other: &Selector) -> Self {
+    /// Returns the selector that matches what both match.
+    pub fn intersect(self, other: &Selector) -> Self {
         let mut requirements = self.requirements.into_vec();
         requirements.extend(other.requirements.iter().cloned());
         Selector { requirements: requirements.into() }
@@ -148,7 +148,7 @@ impl NodeTerm {
         (self.fields.is_empty() || !self.expressions.is_empty()).then(|| Self { fields: Box::default(), ..self })
     }
 
-    /// The names this term allows, when it names nodes at all.
+    /// Returns the node names that `matchFields` allows, or `None` if the term does not restrict the name.
     pub fn names(&self) -> Option<Vec<&str>> {
         let mut allowed: Option<Vec<&str>> = None;
         for field in self.fields.iter().filter(|r| &*r.key == "metadata.name") {

@@ -30,13 +30,13 @@ pub struct PodChange {
     /// The node's index.
     pub at: usize,
     pub pod: Arc<PodInfo>,
-    pub came: bool,
+    pub is_addition: bool,
 }
 
 impl PodChange {
     /// Returns 1 for an addition and -1 for a removal.
     pub fn delta(&self) -> i64 {
-        if self.came { 1 } else { -1 }
+        if self.is_addition { 1 } else { -1 }
     }
 }
 
@@ -63,7 +63,7 @@ pub struct Snapshot {
     namespaces: HashMap<Box<str>, Labels>,
     /// The latest pod changes. `moved` counts all of them. Cleared on any other change that affects pod counts.
     #[serde(skip)]
-    moves: VecDeque<PodChange>,
+    pod_changes: VecDeque<PodChange>,
     moved: u64,
     #[serde(with = "crate::serde_pairs")]
     pub services: BTreeMap<Key, Labels>,
@@ -119,12 +119,12 @@ impl Snapshot {
     }
 
     /// Returns the indexes of all nodes, round-robin by zone.
-    pub fn in_order(&self) -> &[u32] {
-        self.order.get_or_init(|| interleave(&self.nodes))
+    pub fn zone_order(&self) -> &[u32] {
+        self.order.get_or_init(|| interleave_zones(&self.nodes))
     }
 
     /// Rebuilds the pod index. Records omit it, because its hashes differ between builds.
-    pub(crate) fn recount(&mut self) {
+    pub(crate) fn rebuild_pod_index(&mut self) {
         let placed = self.nodes.iter().map(|node| (&*node.name, &node.pods));
         for (node, pods) in placed.chain(self.on_unknown_nodes.iter().map(|(node, pods)| (&**node, pods))) {
             pods.iter().for_each(|pod| self.pod_index.add(node, pod));
@@ -136,7 +136,7 @@ impl Snapshot {
     }
 
     /// Returns these nodes, or all for `None`, in unspecified order.
-    pub(crate) fn among<'a>(&'a self, hosts: Option<&'a NodeCounts>) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
+    pub(crate) fn nodes_in<'a>(&'a self, hosts: Option<&'a NodeCounts>) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
         let some = hosts.into_iter().flat_map(NodeCounts::keys).filter_map(|name| self.node(name));
         some.chain(if hosts.is_some() { &[] } else { self.nodes() })
     }
@@ -157,20 +157,20 @@ impl Snapshot {
     /// Returns the pod changes after the first `moved`, or `None` if they are no longer kept.
     pub fn pod_changes_since(&self, moved: u64) -> Option<vec_deque::Iter<'_, PodChange>> {
         let missed = usize::try_from(self.moved.checked_sub(moved)?).ok()?;
-        let known = self.moves.len().checked_sub(missed)?;
-        Some(self.moves.range(known..))
+        let known = self.pod_changes.len().checked_sub(missed)?;
+        Some(self.pod_changes.range(known..))
     }
 
-    fn log(&mut self, at: usize, pod: Arc<PodInfo>, came: bool) {
-        if self.moves.len() == MAX_POD_CHANGES {
-            self.moves.pop_front();
+    fn record_pod_change(&mut self, at: usize, pod: Arc<PodInfo>, is_addition: bool) {
+        if self.pod_changes.len() == MAX_POD_CHANGES {
+            self.pod_changes.pop_front();
         }
-        self.moves.push_back(PodChange { at, pod, came });
+        self.pod_changes.push_back(PodChange { at, pod, is_addition });
         self.moved += 1;
     }
 
     fn clear_pod_changes(&mut self) {
-        self.moves.clear();
+        self.pod_changes.clear();
         self.moved += 1;
     }
 
@@ -183,7 +183,7 @@ impl Snapshot {
         &mut self.namespaces
     }
 
-    fn touch(&mut self, at: usize) {
+    fn bump_version(&mut self, at: usize) {
         self.clock += 1;
         self.versions[at] = self.clock;
     }
@@ -223,7 +223,7 @@ impl Snapshot {
                     self.order.take();
                 }
                 self.nodes[at] = Arc::new(before.with_node(node));
-                self.touch(at);
+                self.bump_version(at);
                 self.count_images(&before, false);
             }
             None => {
@@ -234,7 +234,7 @@ impl Snapshot {
                 self.index.insert(name, self.nodes.len());
                 self.nodes.push(Arc::new(node));
                 self.versions.push(0);
-                self.touch(self.nodes.len() - 1);
+                self.bump_version(self.nodes.len() - 1);
                 self.order.take();
             }
         }
@@ -262,8 +262,8 @@ impl Snapshot {
         match self.node_index(node) {
             Some(at) => {
                 Arc::make_mut(&mut self.nodes[at]).add_pod(pod.clone());
-                self.touch(at);
-                self.log(at, pod, true);
+                self.bump_version(at);
+                self.record_pod_change(at, pod, true);
             }
             None => self.on_unknown_nodes.entry(node.into()).or_default().push(pod),
         }
@@ -272,9 +272,9 @@ impl Snapshot {
     pub fn remove_pod(&mut self, node: &str, uid: &str) -> Option<Arc<PodInfo>> {
         let gone = match self.node_index(node) {
             Some(at) => {
-                self.touch(at);
+                self.bump_version(at);
                 let gone = Arc::make_mut(&mut self.nodes[at]).remove_pod(uid)?;
-                self.log(at, gone.clone(), false);
+                self.record_pod_change(at, gone.clone(), false);
                 gone
             }
             None => remove_from(&mut self.on_unknown_nodes, node, uid)?,
@@ -289,7 +289,7 @@ impl Snapshot {
         self.nominations.insert(pod.uid.clone(), node.into());
         self.nominated.entry(node.into()).or_default().push(pod);
         if let Some(at) = self.node_index(node) {
-            self.touch(at);
+            self.bump_version(at);
         }
     }
 
@@ -297,7 +297,7 @@ impl Snapshot {
         let Some(node) = self.nominations.remove(uid) else { return };
         remove_from(&mut self.nominated, &node, uid);
         if let Some(at) = self.node_index(&node) {
-            self.touch(at);
+            self.bump_version(at);
         }
     }
 
@@ -330,7 +330,7 @@ fn remove_from(by_node: &mut HashMap<Box<str>, Vec<Arc<PodInfo>>>, node: &str, u
     Some(pod)
 }
 
-fn interleave(nodes: &[Arc<NodeInfo>]) -> Arc<[u32]> {
+fn interleave_zones(nodes: &[Arc<NodeInfo>]) -> Arc<[u32]> {
     let mut zones: BTreeMap<(&str, &str), Vec<u32>> = BTreeMap::new();
     for (i, node) in nodes.iter().enumerate() {
         zones.entry(node.zone()).or_default().push(i as u32);
@@ -346,7 +346,7 @@ mod tests {
     use serde_json::json;
 
     fn order(snapshot: &Snapshot) -> Vec<&str> {
-        snapshot.in_order().iter().map(|at| &*snapshot.nodes()[*at as usize].name).collect()
+        snapshot.zone_order().iter().map(|at| &*snapshot.nodes()[*at as usize].name).collect()
     }
 
     #[test]

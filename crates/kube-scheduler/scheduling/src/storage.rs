@@ -30,8 +30,8 @@ pub struct Storage {
     pub capacities: HashMap<Key, Capacity>,
 }
 
-/// Further storage state: what the VolumeLimitScaling and StorageCapacityScoring gates need, and each node's room for
-/// limited volumes.
+/// Further storage state: what the VolumeLimitScaling and StorageCapacityScoring gates need, and the nodes' free space
+/// for size-limited local volumes.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Csi {
     /// The drivers with `preventPodSchedulingIfMissing`.
@@ -43,7 +43,7 @@ pub struct Csi {
     /// The `capacity` of each CSIStorageCapacity, in bytes.
     #[serde(with = "crate::serde_pairs")]
     pub available: HashMap<Key, i64>,
-    /// Each node's room for limited volumes.
+    /// The free space that each node reports for size-limited local volumes.
     #[serde(default)]
     pub local_room: HashMap<Box<str>, local_volumes::limited::Report>,
 }

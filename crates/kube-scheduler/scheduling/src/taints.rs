@@ -27,7 +27,7 @@ impl Effect {
     }
 
     /// Whether the effect prevents scheduling.
-    pub fn forbids(self) -> bool {
+    pub fn prevents_scheduling(self) -> bool {
         self != Effect::PreferNoSchedule
     }
 }
@@ -108,7 +108,7 @@ impl Toleration {
     }
 
     /// Whether it applies to PreferNoSchedule taints.
-    pub fn covers_preferences(&self) -> bool {
+    pub fn applies_to_prefer_no_schedule(&self) -> bool {
         self.effect.is_none_or(|e| e == Effect::PreferNoSchedule)
     }
 }
@@ -116,5 +116,5 @@ impl Toleration {
 /// The first taint that keeps the pod off the node.
 pub fn untolerated<'a>(taints: &'a [Taint], tolerations: &[Toleration]) -> Option<&'a Taint> {
     let is_tolerated = |taint: &Taint| !taint.is_of_shutdown() && tolerations.iter().any(|t| t.tolerates(taint));
-    taints.iter().find(|taint| taint.effect.forbids() && !is_tolerated(taint))
+    taints.iter().find(|taint| taint.effect.prevents_scheduling() && !is_tolerated(taint))
 }

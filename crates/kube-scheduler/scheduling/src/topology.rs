@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::labels::Labels;
 
-/// Sums by (topology key, value). A pod names few keys, a key has many values.
+/// Sums by topology key and value. Keys are kept in a list, because a pod uses few of them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopologySums(Vec<(Box<str>, Sums)>);
 

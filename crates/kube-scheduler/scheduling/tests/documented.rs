@@ -80,7 +80,7 @@ fn check_in(objects: &[Value], what: &str, nodes: &[Value], running: &[Value], i
 fn feasible(snapshot: &Snapshot, pod: &PodInfo) -> Vec<String> {
     let profile = Profile::default();
     let mut found = match candidates(&profile, snapshot, pod, 1, &mut ResultCache::default()).outcome {
-        _ if profile.gate(pod).is_some() => Vec::new(),
+        _ if profile.run_pre_enqueue(pod).is_some() => Vec::new(),
         Outcome::Candidates(nodes) => nodes.into_iter().map(|(name, _)| name.to_string()).collect(),
         Outcome::Unfit(_, PostFilter { nomination: Nomination::Set(node), .. }) => vec![format!("evict on {node}")],
         _ => Vec::new(),
@@ -318,7 +318,7 @@ fn domains_that_are_missing_or_tainted() {
 /// https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/ and
 /// https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers
 #[test]
-fn what_pods_ask_for_must_be_left() {
+fn nodes_must_have_the_requested_resources_free() {
     let nodes = [node("node1", json!({})), with(node("node2", json!({})), "status.allocatable.cpu", json!("2"))];
     let cpu = |amount: &str| json!({"requests": {"cpu": amount}});
     let asks = |spec: Value, fits: &[&str]| {

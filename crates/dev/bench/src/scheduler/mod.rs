@@ -144,7 +144,7 @@ fn stir(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
 
 /// Reports a binding to the scheduler, as its watch would.
 fn confirm(core: &mut Core, binding: &Binding, now: Instant) {
-    core.bound(binding, now);
+    core.binding_succeeded(binding, now);
     let pod = PodInfo { node_name: (&*binding.node).into(), ..(*binding.pod).clone() };
     core.pod_changed(Arc::new(pod), now);
 }

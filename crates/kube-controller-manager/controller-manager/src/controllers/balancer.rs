@@ -15,16 +15,16 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("service");
     let pool = setup.flags.load_balancer_addresses.clone();
     if pool.is_empty() {
-        work.on_self_if(&mut setup.informers.services, |service| {
+        work.enqueue_if(&mut setup.informers.services, |service| {
             finalizer::is_owned(service) || pending::is_unclaimed(service)
         });
     } else {
-        work.on_self(&mut setup.informers.services);
-        let waits = |service: &Service| balancer::is_waiting(service).then(String::new);
-        let (waker, waiting) = (work.clone(), Index::follow(&mut setup.informers.services, waits));
+        work.enqueue_on_change(&mut setup.informers.services);
+        let is_waiting = |service: &Service| balancer::is_waiting(service).then(String::new);
+        let (queue, waiting) = (work.clone(), Index::new(&mut setup.informers.services, is_waiting));
         setup.informers.services.on_change(move |change| {
             // A Service may have a reserved IP that is not in its status yet, so a spec change can free one too.
-            let frees = match change {
+            let frees_address = match change {
                 Change::Added(_) => false,
                 Change::Deleted(_) => true,
                 Change::Updated { old, new } => {
@@ -32,8 +32,8 @@ pub fn build(setup: &mut Setup) -> Built {
                         || balancer::ingress(old).iter().any(|address| !balancer::ingress(new).contains(address))
                 }
             };
-            if frees {
-                waker.add_each(&waiting.get(""));
+            if frees_address {
+                queue.add_each(&waiting.get(""));
             }
         });
     }

@@ -5,16 +5,16 @@ use controllers::bootstrap_token::{self, CLUSTER_INFO};
 
 use super::{Built, Setup, from_fn};
 
-const PUBLIC: &str = "kube-public";
+const PUBLIC_NAMESPACE: &str = "kube-public";
 
 pub fn signer(setup: &mut Setup) -> Built {
     let work = setup.work("bootstrap_signer_queue");
-    let waker = work.clone();
-    setup.informers.bootstrap_tokens.on_change(move |_| waker.add(Key::new(PUBLIC, CLUSTER_INFO)));
-    work.on_self(&mut setup.informers.cluster_infos);
+    let queue = work.clone();
+    setup.informers.bootstrap_tokens.on_change(move |_| queue.add(Key::new(PUBLIC_NAMESPACE, CLUSTER_INFO)));
+    work.enqueue_on_change(&mut setup.informers.cluster_infos);
     let (infos, tokens) = (setup.caches.cluster_infos.clone(), setup.caches.bootstrap_tokens.clone());
     let controller = from_fn(work, 1, move |key, now| {
-        let info = infos.get(key).filter(|_| key.namespace == PUBLIC)?;
+        let info = infos.get(key).filter(|_| key.namespace == PUBLIC_NAMESPACE)?;
         Some(bootstrap_token::sign(&info, &tokens.list(), now))
     });
     Built { reads_secrets: true, ..controller }
@@ -22,7 +22,7 @@ pub fn signer(setup: &mut Setup) -> Built {
 
 pub fn cleaner(setup: &mut Setup) -> Built {
     let work = setup.work("token_cleaner");
-    work.on_self(&mut setup.informers.bootstrap_tokens);
+    work.enqueue_on_change(&mut setup.informers.bootstrap_tokens);
     let tokens = setup.caches.bootstrap_tokens.clone();
     let controller = from_fn(work, 1, move |key, now| Some(bootstrap_token::clean(&*tokens.get(key)?, now)));
     Built { reads_secrets: true, ..controller }

@@ -5,15 +5,15 @@ use jiff::{SignedDuration, Timestamp};
 use pki::request::{self, Subject};
 
 use super::{Built, Setup, from_fn};
-use crate::authorities::{Authorities, Authority};
+use crate::authorities::{SigningCa, SigningCas};
 
-struct Signing<'a> {
-    authority: Option<&'a Authority>,
+struct CsrSigner<'a> {
+    authority: Option<&'a SigningCa>,
     lifetime: SignedDuration,
     now: Timestamp,
 }
 
-impl certificate::Signer for Signing<'_> {
+impl certificate::Signer for CsrSigner<'_> {
     fn subject(&self, request: &str) -> Result<Subject, String> {
         request::subject(request).map_err(|error| format!("failed to parse the certificate request: {error}"))
     }
@@ -40,14 +40,14 @@ pub fn signer(setup: &mut Setup) -> Built {
 }
 
 /// Builds the signer or, without `authorities`, the approver.
-fn build(setup: &mut Setup, name: &'static str, authorities: Option<Authorities>) -> Built {
+fn build(setup: &mut Setup, name: &'static str, authorities: Option<SigningCas>) -> Built {
     let work = setup.work(name);
-    work.on_self(&mut setup.informers.signing_requests);
+    work.enqueue_on_change(&mut setup.informers.signing_requests);
     let lifetime = setup.flags.cluster_signing_duration.try_into().unwrap_or(SignedDuration::MAX);
     let requests = setup.caches.signing_requests.clone();
     from_fn(work, 1, move |key, now| {
         let request = requests.get(key)?;
-        let signing = |authority| Signing { authority, lifetime, now };
+        let signing = |authority| CsrSigner { authority, lifetime, now };
         Some(match &authorities {
             None => certificate::approve(&request, &signing(None), now),
             Some(all) => certificate::sign(&request, &signing(Some(&**all.get(&*request.spec.signer_name)?)), now),
@@ -57,7 +57,7 @@ fn build(setup: &mut Setup, name: &'static str, authorities: Option<Authorities>
 
 pub fn cleaner(setup: &mut Setup) -> Built {
     let work = setup.work("csrcleaner");
-    work.on_self(&mut setup.informers.signing_requests);
+    work.enqueue_on_change(&mut setup.informers.signing_requests);
     let requests = setup.caches.signing_requests.clone();
     from_fn(work, 1, move |key, now| Some(certificate::clean(&*requests.get(key)?, now)))
 }

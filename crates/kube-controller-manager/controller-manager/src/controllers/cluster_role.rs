@@ -7,10 +7,10 @@ use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ClusterRoleAggregator");
-    let (roles, waker) = (setup.caches.cluster_roles.clone(), work.clone());
+    let (roles, queue) = (setup.caches.cluster_roles.clone(), work.clone());
     setup.informers.cluster_roles.on_change(move |_| {
         let aggregated = roles.list().into_iter().filter(|role| role.aggregation_rule.is_some());
-        aggregated.for_each(|role| waker.add(Key::of(role.as_ref())));
+        aggregated.for_each(|role| queue.add(Key::of(role.as_ref())));
     });
     let roles = setup.caches.cluster_roles.clone();
     from_fn(work, 1, move |key, _now| Some(cluster_role::plan(&*roles.get(key)?, &roles.list())))

@@ -9,8 +9,8 @@ use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("cronjob");
-    work.on_self(&mut setup.informers.cron_jobs);
-    work.on_owned::<CronJob, Job>(&mut setup.informers.jobs);
+    work.enqueue_on_change(&mut setup.informers.cron_jobs);
+    work.enqueue_owner::<CronJob, Job>(&mut setup.informers.jobs);
     let local_zone = TimeZone::try_system().unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to determine the local time zone; CronJobs without spec.timeZone use UTC");
         TimeZone::UTC

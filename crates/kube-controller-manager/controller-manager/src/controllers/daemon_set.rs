@@ -15,16 +15,16 @@ use crate::work::adopters;
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("daemonset");
-    work.on_self(&mut setup.informers.daemon_sets);
-    work.on_owned::<DaemonSet, Pod>(&mut setup.informers.pods);
-    work.on_owned::<DaemonSet, ControllerRevision>(&mut setup.informers.controller_revisions);
+    work.enqueue_on_change(&mut setup.informers.daemon_sets);
+    work.enqueue_owner::<DaemonSet, Pod>(&mut setup.informers.pods);
+    work.enqueue_owner::<DaemonSet, ControllerRevision>(&mut setup.informers.controller_revisions);
     let selects = |set: &DaemonSet, labels: Option<&Labels>| selector::matches(&set.spec.selector, labels);
-    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.daemon_sets, selects));
-    work.on_orphan(&mut setup.informers.controller_revisions, adopters(&setup.caches.daemon_sets, selects));
-    let (sets, waker) = (setup.caches.daemon_sets.clone(), work.clone());
+    work.enqueue_adopters(&mut setup.informers.pods, adopters(&setup.caches.daemon_sets, selects));
+    work.enqueue_adopters(&mut setup.informers.controller_revisions, adopters(&setup.caches.daemon_sets, selects));
+    let (sets, queue) = (setup.caches.daemon_sets.clone(), work.clone());
     setup.informers.nodes.on_change(move |change| {
         if is_relevant(change) {
-            sets.list().iter().for_each(|set| waker.add(Key::of(set.as_ref())));
+            sets.list().iter().for_each(|set| queue.add(Key::of(set.as_ref())));
         }
     });
     let backoff = Mutex::new(daemon_set::new_backoff());

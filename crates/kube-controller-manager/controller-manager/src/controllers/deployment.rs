@@ -23,23 +23,23 @@ struct DeploymentController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("deployment");
-    work.on_self(&mut setup.informers.deployments);
-    work.on_owned::<Deployment, ReplicaSet>(&mut setup.informers.replica_sets);
+    work.enqueue_on_change(&mut setup.informers.deployments);
+    work.enqueue_owner::<Deployment, ReplicaSet>(&mut setup.informers.replica_sets);
     let selects = |it: &Deployment, labels: Option<&Labels>| selector::matches(&it.spec.selector, labels);
-    work.on_orphan(&mut setup.informers.replica_sets, adopters(&setup.caches.deployments, selects));
-    let (caches, waker) = (setup.caches.clone(), work.clone());
+    work.enqueue_adopters(&mut setup.informers.replica_sets, adopters(&setup.caches.deployments, selects));
+    let (caches, queue) = (setup.caches.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
-        if ended(change)
-            && let Some(key) = waiting_for(&caches, change.object())
+        if has_terminated(change)
+            && let Some(key) = recreate_deployment_of(&caches, change.object())
         {
-            waker.add(key);
+            queue.add(key);
         }
     });
     let controller = DeploymentController { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
     built(work, setup.flags.concurrent_deployment_syncs, controller)
 }
 
-fn ended(change: &Change<Pod>) -> bool {
+fn has_terminated(change: &Change<Pod>) -> bool {
     match change {
         Change::Deleted(_) => true,
         Change::Updated { old, new } => !pods::is_terminal(old) && pods::is_terminal(new),
@@ -48,7 +48,7 @@ fn ended(change: &Change<Pod>) -> bool {
 }
 
 /// Returns the pod's Deployment if it uses `Recreate`, and so waits for the pod to terminate.
-fn waiting_for(caches: &Caches, pod: &Pod) -> Option<Key> {
+fn recreate_deployment_of(caches: &Caches, pod: &Pod) -> Option<Key> {
     let set = caches.replica_sets.get(&owner_key::<ReplicaSet, Pod>(pod)?)?;
     let key = owner_key::<Deployment, ReplicaSet>(&set)?;
     let deployment = caches.deployments.get(&key)?;

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::{Built, Setup, built};
 use crate::index::Index;
 use crate::informers::{Cache, Caches};
-use crate::work::{Controller, Work};
+use crate::work::{Controller, WorkQueue};
 
 /// How long changes to claims and pods are collected before a rule's pods are counted again.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
@@ -42,15 +42,15 @@ struct Evictions {
     done: usize,
 }
 
-fn pool(driver: &str, name: &str) -> String {
+fn pool_key(driver: &str, name: &str) -> String {
     format!("{driver}/{name}")
 }
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("device_taint_eviction");
     let slices = &mut setup.informers.resource_slices;
-    let pools = Index::follow(slices, |slice| Some(pool(&slice.spec.driver, &slice.spec.pool.name)));
-    let (claims, waker) = (setup.caches.device_claims.clone(), work.clone());
+    let pools = Index::new(slices, |slice| Some(pool_key(&slice.spec.driver, &slice.spec.pool.name)));
+    let (claims, queue) = (setup.caches.device_claims.clone(), work.clone());
     slices.on_change(move |change| {
         let slice = change.object();
         if matches!(change, Change::Deleted(_)) || !has_no_execute_taint(slice) {
@@ -59,18 +59,18 @@ pub fn build(setup: &mut Setup) -> Built {
         for claim in claims.list() {
             let mut devices = allocation(&claim).map(results).unwrap_or_default().iter();
             if devices.any(|device| device.driver == slice.spec.driver && device.pool == slice.spec.pool.name) {
-                waker.add(Key::of(claim.as_ref()));
+                queue.add(Key::of(claim.as_ref()));
             }
         }
     });
-    work.on_self(&mut setup.informers.device_claims);
-    follow_rules(setup, &work);
-    let (rules, waker) = (setup.caches.taint_rules.clone(), work.clone());
+    work.enqueue_on_change(&mut setup.informers.device_claims);
+    watch_rules(setup, &work);
+    let (rules, queue) = (setup.caches.taint_rules.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         if claims_of(change.object()).next().is_some() {
-            recount(&rules, &waker);
+            schedule_recount(&rules, &queue);
         }
-        claims_of(change.object()).for_each(|claim| waker.add(Key::new(change.object().namespace(), claim)));
+        claims_of(change.object()).for_each(|claim| queue.add(Key::new(change.object().namespace(), claim)));
     });
     built(
         work,
@@ -79,22 +79,22 @@ pub fn build(setup: &mut Setup) -> Built {
     )
 }
 
-fn follow_rules(setup: &mut Setup, work: &Work) {
-    let (claims, waker) = (setup.caches.device_claims.clone(), work.clone());
+fn watch_rules(setup: &mut Setup, work: &WorkQueue) {
+    let (claims, queue) = (setup.caches.device_claims.clone(), work.clone());
     setup.informers.taint_rules.on_change(move |change| {
         let rule = std::slice::from_ref(change.object());
-        waker.add(Key::of(rule[0].as_ref()));
+        queue.add(Key::of(rule[0].as_ref()));
         if !matches!(change, Change::Updated { old, new } if old.spec == new.spec) {
             let mut affected = claims.list();
             affected.retain(|claim| evicting_rules(claim, rule, Timestamp::UNIX_EPOCH).next().is_some());
-            waker.add_each(&affected);
+            queue.add_each(&affected);
         }
     });
-    let (rules, waker) = (setup.caches.taint_rules.clone(), work.clone());
-    setup.informers.device_claims.on_change(move |_| recount(&rules, &waker));
+    let (rules, queue) = (setup.caches.taint_rules.clone(), work.clone());
+    setup.informers.device_claims.on_change(move |_| schedule_recount(&rules, &queue));
 }
 
-fn recount(rules: &Cache<DeviceTaintRule>, work: &Work) {
+fn schedule_recount(rules: &Cache<DeviceTaintRule>, work: &WorkQueue) {
     for rule in rules.list().iter().filter(|rule| rule.spec.taint.effect == "NoExecute") {
         work.add_after(Key::of(rule.as_ref()), RECOUNT_DELAY);
     }
@@ -124,7 +124,7 @@ impl DeviceTaintEvictionController {
         device_taint_rule::plan(&rule, self, evicted, now)
     }
 
-    fn note_evictions(&self, rule: &DeviceTaintRule, plan: &Plan) {
+    fn record_evictions(&self, rule: &DeviceTaintRule, plan: &Plan) {
         let targets = plan.ops.iter().filter(|op| op.is_delete()).map(|op| &op.target);
         let pods = targets.filter_map(|it| self.pod(it.namespace.as_deref()?, &it.name));
         let planned = Vec::from_iter(pods.map(|pod| (pod.uid().to_owned(), Key::of(pod.as_ref()))));
@@ -152,12 +152,12 @@ impl Controller for DeviceTaintEvictionController {
             return self.plan_rule(key, now);
         }
         let Some(claim) = self.caches.device_claims.get(key) else { return Plan::default() };
-        let slices = |driver: &str, name: &str| self.pools.get(&pool(driver, name));
+        let slices = |driver: &str, name: &str| self.pools.get(&pool_key(driver, name));
         let pod = |name: &str| self.caches.pods.get(&Key::new(&key.namespace, name));
         let rules = self.caches.taint_rules.list();
         let plan = device_taint_eviction::plan(&claim, &Observed { slices: &slices, pod: &pod }, &rules, now);
         for (rule, _) in evicting_rules(&claim, &rules, now).filter(|(_, due)| *due <= now) {
-            self.note_evictions(rule, &plan);
+            self.record_evictions(rule, &plan);
         }
         plan
     }

@@ -26,21 +26,21 @@ struct DisruptionController {
     caches: Caches,
     labels: LabelIndex,
     /// The desired replicas of uncached workloads by UID, fetched for the next plan of each PDB.
-    looked_up: Mutex<HashMap<Key, HashMap<String, disruption::Scale>>>,
+    fetched_scales: Mutex<HashMap<Key, HashMap<String, disruption::Scale>>>,
 }
 
 /// The name prefix that distinguishes a pod's key from a PDB's.
-const POD: &str = "pod/";
+const POD_KEY_PREFIX: &str = "pod/";
 
 /// The groups and kinds of the workloads that have an informer cache.
-const CACHED: [(&str, &str); 4] =
+const CACHED_WORKLOADS: [(&str, &str); 4] =
     [("apps", "ReplicaSet"), ("apps", "StatefulSet"), ("apps", "Deployment"), ("", "ReplicationController")];
 
 fn is_cached(owner: &OwnerReference) -> bool {
-    CACHED.contains(&(owner.api_version.split_once('/').map_or("", |(group, _)| group), &owner.kind))
+    CACHED_WORKLOADS.contains(&(owner.api_version.split_once('/').map_or("", |(group, _)| group), &owner.kind))
 }
 
-async fn size(client: &Client, namespace: &str, owner: &OwnerReference) -> Option<disruption::Scale> {
+async fn fetch_scale(client: &Client, namespace: &str, owner: &OwnerReference) -> Option<disruption::Scale> {
     let scale = match scale::of_owner(client, namespace, owner).await {
         Ok(scale) => scale?,
         Err(why) => return Some(Err(why)),
@@ -54,16 +54,16 @@ async fn size(client: &Client, namespace: &str, owner: &OwnerReference) -> Optio
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("disruption");
-    work.on_self(&mut setup.informers.budgets);
-    let (budgets, waker) = (setup.caches.budgets.clone(), work.clone());
+    work.enqueue_on_change(&mut setup.informers.budgets);
+    let (budgets, queue) = (setup.caches.budgets.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
         let new = change.object();
         let mut covering = budgets.list_in(new.namespace());
         covering.retain(|budget| covers(budget, new) || old.is_some_and(|old| covers(budget, old)));
-        waker.add_each(&covering);
+        queue.add_each(&covering);
         if stale_disruption::stale_at(new).is_some() || covering.len() > 1 {
-            waker.add(Key::new(new.namespace(), &format!("{POD}{}", new.name())));
+            queue.add(Key::new(new.namespace(), &format!("{POD_KEY_PREFIX}{}", new.name())));
         }
     });
     built(
@@ -72,7 +72,7 @@ pub fn build(setup: &mut Setup) -> Built {
         DisruptionController {
             caches: setup.caches.clone(),
             labels: setup.indexes.labels.clone(),
-            looked_up: Mutex::default(),
+            fetched_scales: Mutex::default(),
         },
     )
 }
@@ -83,8 +83,8 @@ fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
 }
 
 impl Controller for DisruptionController {
-    fn look_up<'a>(&'a self, key: &'a Key, client: &'a Client) -> Option<BoxFuture<'a, ()>> {
-        let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_sizes(budget))?;
+    fn prefetch<'a>(&'a self, key: &'a Key, client: &'a Client) -> Option<BoxFuture<'a, ()>> {
+        let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_scales(budget))?;
         let pods = self.candidates(&budget);
         let owners =
             pods.iter().filter(|pod| covers(&budget, pod)).filter_map(|pod| self.owner(pod.controller()?, key));
@@ -93,14 +93,14 @@ impl Controller for DisruptionController {
         Some(Box::pin(async move {
             let mut sizes = HashMap::new();
             for (uid, owner) in owners {
-                sizes.extend(size(client, &key.namespace, &owner).await.map(|size| (uid, size)));
+                sizes.extend(fetch_scale(client, &key.namespace, &owner).await.map(|size| (uid, size)));
             }
-            self.looked_up.lock().insert(key.clone(), sizes);
+            self.fetched_scales.lock().insert(key.clone(), sizes);
         }))
     }
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        if let Some(name) = key.name.strip_prefix(POD) {
+        if let Some(name) = key.name.strip_prefix(POD_KEY_PREFIX) {
             let Some(pod) = self.caches.pods.get(&Key::new(&key.namespace, name)) else { return Plan::default() };
             let mut covering = self.caches.budgets.list_in(&key.namespace);
             covering.retain(|budget| covers(budget, &pod));
@@ -109,15 +109,15 @@ impl Controller for DisruptionController {
                 ..stale_disruption::plan(&pod, now)
             };
         }
-        let looked_up = self.looked_up.lock().remove(key).unwrap_or_default();
+        let fetched_scales = self.fetched_scales.lock().remove(key).unwrap_or_default();
         let Some(budget) = self.caches.budgets.get(key) else { return Plan::default() };
         let pods = self.candidates(&budget);
         let scale = |owner: &OwnerReference| {
             let owner = self.owner(owner, key)?;
             if is_cached(&owner) {
-                self.size(&owner, key).map(|size| Ok((owner.uid, size)))
+                self.cached_replicas(&owner, key).map(|size| Ok((owner.uid, size)))
             } else {
-                looked_up.get(&owner.uid).cloned()
+                fetched_scales.get(&owner.uid).cloned()
             }
         };
         disruption::plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, now)
@@ -140,7 +140,7 @@ impl DisruptionController {
         Some(set.controller().filter(|parent| parent.kind == "Deployment").unwrap_or(controller).clone())
     }
 
-    fn size(&self, owner: &OwnerReference, budget: &Key) -> Option<i32> {
+    fn cached_replicas(&self, owner: &OwnerReference, budget: &Key) -> Option<i32> {
         let (key, caches) = (Key::new(&budget.namespace, &owner.name), &self.caches);
         let is_it = |found: &ObjectMeta| found.uid.as_ref() == Some(&owner.uid);
         let replicas = match owner.kind.as_str() {

@@ -13,12 +13,12 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::Mutex;
 
-use super::endpoints::{is_only_annotated, on_pods};
+use super::endpoints::{enqueue_on_pod_change, is_only_annotated};
 use super::{Built, Setup, built};
 use crate::index::Index;
 use crate::informers::Caches;
 use crate::label_index::LabelIndex;
-use crate::work::{Controller, Work};
+use crate::work::{Controller, WorkQueue};
 
 struct EndpointSliceController {
     caches: Caches,
@@ -34,21 +34,22 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice");
     let slices = index_by_service(setup, CONTROLLER);
     // Without an index, every new node would cost a pass over all Services.
-    let zoned = Index::follow(&mut setup.informers.services, |service| topology::is_auto(service).then(String::new));
-    work.on_self(&mut setup.informers.services);
+    let topology_aware =
+        Index::new(&mut setup.informers.services, |service| topology::is_auto(service).then(String::new));
+    work.enqueue_on_change(&mut setup.informers.services);
     let batch_period = setup.flags.endpointslice_updates_batch_period;
-    on_slices(setup, &work, CONTROLLER, batch_period);
-    on_pods(setup, &work, batch_period);
-    let (waker, indexes) = (work.clone(), setup.indexes.clone());
+    enqueue_on_slice_change(setup, &work, CONTROLLER, batch_period);
+    enqueue_on_pod_change(setup, &work, batch_period);
+    let (queue, indexes) = (work.clone(), setup.indexes.clone());
     setup.informers.nodes.on_change(move |change| {
         if !matches!(change, Change::Updated { .. }) {
             for pod in indexes.pods_by_node.get(change.object().name()) {
-                waker.add_each(&indexes.labels.services_of(&pod));
+                queue.add_each(&indexes.labels.services_of(&pod));
             }
         }
         let weight = |node: &Node| topology::weight(node);
         if !matches!(change, Change::Updated { old, new } if weight(old) == weight(new)) {
-            zoned.get("").iter().for_each(|service| waker.add(Key::of(service.as_ref())));
+            topology_aware.get("").iter().for_each(|service| queue.add(Key::of(service.as_ref())));
         }
     });
     let max_endpoints = setup.flags.max_endpoints_per_slice.into();
@@ -63,15 +64,14 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 /// Queues the Service that a changed slice of `manager` names, both before and after the change.
-pub fn on_slices(setup: &mut Setup, work: &Work, manager: &'static str, batch_period: Duration) {
-    let waker = work.clone();
-    setup
-        .informers
-        .endpoint_slices
-        .on_change(move |change| named(change, manager).into_iter().for_each(|key| waker.add_after(key, batch_period)));
+pub fn enqueue_on_slice_change(setup: &mut Setup, work: &WorkQueue, manager: &'static str, batch_period: Duration) {
+    let queue = work.clone();
+    setup.informers.endpoint_slices.on_change(move |change| {
+        service_keys(change, manager).into_iter().for_each(|key| queue.add_after(key, batch_period))
+    });
 }
 
-fn named(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
+fn service_keys(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
     if is_only_annotated(change, |old, new| (&old.endpoints, &old.ports) == (&new.endpoints, &new.ports)) {
         return Vec::new();
     }
@@ -85,7 +85,7 @@ fn named(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
 
 /// Indexes one manager's slices by `namespace/name` of their Service.
 pub(super) fn index_by_service(setup: &mut Setup, manager: &'static str) -> Index<EndpointSlice> {
-    Index::follow(&mut setup.informers.endpoint_slices, move |slice| {
+    Index::new(&mut setup.informers.endpoint_slices, move |slice| {
         let service = slice.label(SERVICE_NAME).filter(|_| slice.label(MANAGED_BY) == Some(manager))?;
         Some(format!("{}/{service}", slice.namespace()))
     })
@@ -132,7 +132,7 @@ mod tests {
         old.metadata.labels =
             Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
         let change = Change::Updated { old: Arc::new(old), new: Arc::default() };
-        assert_eq!(named(&change, CONTROLLER), [Key::new("", "web")]);
+        assert_eq!(service_keys(&change, CONTROLLER), [Key::new("", "web")]);
     }
 
     #[test]
@@ -142,7 +142,8 @@ mod tests {
             Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
         let mut stamped = old.clone();
         stamped.metadata.annotations = Some([("at".into(), "now".into())].into());
-        let woken = |new| named(&Change::Updated { old: Arc::new(old.clone()), new: Arc::new(new) }, CONTROLLER).len();
+        let woken =
+            |new| service_keys(&Change::Updated { old: Arc::new(old.clone()), new: Arc::new(new) }, CONTROLLER).len();
         assert_eq!([stamped.clone(), EndpointSlice { ports: Some(Vec::new()), ..stamped }].map(woken), [0, 1]);
     }
 }

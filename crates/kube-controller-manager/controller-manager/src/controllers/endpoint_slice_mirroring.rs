@@ -8,7 +8,7 @@ use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
-use super::endpoint_slice::{index_by_service, on_slices};
+use super::endpoint_slice::{enqueue_on_slice_change, index_by_service};
 use super::{Built, Setup, built};
 use crate::index::Index;
 use crate::informers::Caches;
@@ -23,9 +23,9 @@ struct EndpointSliceMirroringController {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice_mirroring");
     let slices = index_by_service(setup, CONTROLLER);
-    work.on_self(&mut setup.informers.endpoints);
-    work.on_self(&mut setup.informers.services);
-    on_slices(setup, &work, CONTROLLER, setup.flags.mirroring_endpointslice_updates_batch_period);
+    work.enqueue_on_change(&mut setup.informers.endpoints);
+    work.enqueue_on_change(&mut setup.informers.services);
+    enqueue_on_slice_change(setup, &work, CONTROLLER, setup.flags.mirroring_endpointslice_updates_batch_period);
     built(
         work,
         setup.flags.mirroring_concurrent_service_endpoint_syncs,

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::{Built, Setup, built};
 use crate::informers::Caches;
 use crate::label_index::LabelIndex;
-use crate::work::{Controller, Work};
+use crate::work::{Controller, WorkQueue};
 
 struct EndpointsController {
     caches: Caches,
@@ -36,18 +36,18 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.services.on_change(move |change| {
         let Change::Deleted(service) = change else { return };
         let key = Key::of(service.as_ref());
-        if all.get(&key).is_some_and(|found| endpoints::is_left_by(&found, service)) {
+        if all.get(&key).is_some_and(|found| endpoints::is_leftover_of(&found, service)) {
             deleted.lock().insert(key, service.clone());
         }
     });
-    work.on_self(&mut setup.informers.services);
-    let waker = work.clone();
+    work.enqueue_on_change(&mut setup.informers.services);
+    let queue = work.clone();
     setup.informers.endpoints.on_change(move |change| {
         if !is_only_annotated(change, |old, new| old.subsets == new.subsets) {
-            waker.add(Key::of(change.object().as_ref()));
+            queue.add(Key::of(change.object().as_ref()));
         }
     });
-    on_pods(setup, &work, setup.flags.endpoint_updates_batch_period);
+    enqueue_on_pod_change(setup, &work, setup.flags.endpoint_updates_batch_period);
     built(work, setup.flags.concurrent_endpoint_syncs, controller)
 }
 
@@ -62,8 +62,8 @@ pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K
 }
 
 /// Queues the Services that select a changed pod, both before and after the change.
-pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
-    let (labels, waker) = (setup.indexes.labels.clone(), work.clone());
+pub fn enqueue_on_pod_change(setup: &mut Setup, work: &WorkQueue, batch_period: Duration) {
+    let (labels, queue) = (setup.indexes.labels.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         if !is_relevant(change) {
             return;
@@ -72,7 +72,7 @@ pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
         let new = change.object();
         let relabelled = old.filter(|old| old.meta().labels != new.meta().labels);
         let selecting = relabelled.into_iter().chain([new]).flat_map(|pod| labels.services_of(pod));
-        selecting.for_each(|service| waker.add_after(Key::of(service.as_ref()), batch_period));
+        selecting.for_each(|service| queue.add_after(Key::of(service.as_ref()), batch_period));
     });
 }
 
@@ -89,7 +89,7 @@ fn is_relevant(change: &Change<Pod>) -> bool {
 impl EndpointsController {
     fn delete_leftover(&self, key: &Key) -> Option<Op> {
         let service = self.deleted.lock().remove(key)?;
-        let left = self.caches.endpoints.get(key).filter(|found| endpoints::is_left_by(found, &service))?;
+        let left = self.caches.endpoints.get(key).filter(|found| endpoints::is_leftover_of(found, &service))?;
         self.deleted.lock().entry(key.clone()).or_insert(service);
         Some(Op::delete_unchanged(&*left))
     }

@@ -9,13 +9,13 @@ use crate::work::owner_key;
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ephemeral_volume");
-    work.on_self_if(&mut setup.informers.pods, |pod| {
+    work.enqueue_if(&mut setup.informers.pods, |pod| {
         controllers::pods::volumes(pod).any(|volume| volume.ephemeral.is_some())
     });
-    let waker = work.clone();
+    let queue = work.clone();
     setup.informers.claims.on_change(move |change| {
         if let Change::Deleted(claim) = change {
-            owner_key::<Pod, PersistentVolumeClaim>(claim).into_iter().for_each(|pod| waker.add(pod));
+            owner_key::<Pod, PersistentVolumeClaim>(claim).into_iter().for_each(|pod| queue.add(pod));
         }
     });
     let (pods, claims) = (setup.caches.pods.clone(), setup.caches.claims.clone());

@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 use super::{Built, Setup, built};
 use crate::indexes::Indexes;
 use crate::informers::Caches;
-use crate::work::{Controller, Work, adopters};
+use crate::work::{Controller, WorkQueue, adopters};
 
 /// The name prefix in the key of a pod whose Job may be gone. A Job's name cannot contain a slash.
-const STRAY: &str = "pods/";
+const ORPHAN_KEY_PREFIX: &str = "pods/";
 
 struct JobController {
     caches: Caches,
@@ -33,33 +33,33 @@ struct JobController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("job");
-    work.on_self(&mut setup.informers.jobs);
-    work.on_owned::<Job, Pod>(&mut setup.informers.pods);
+    work.enqueue_on_change(&mut setup.informers.jobs);
+    work.enqueue_owner::<Job, Pod>(&mut setup.informers.pods);
     let selects = |job: &Job, labels: Option<&Labels>| {
         job.spec
             .as_ref()
             .and_then(|spec| spec.selector.as_ref())
             .is_some_and(|wanted| selector::matches(wanted, labels))
     };
-    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.jobs, selects));
-    on_strays(setup, &work);
-    setup.samples.follow(&mut setup.informers.jobs, job::metrics::externally_managed);
-    setup.samples.follow(&mut setup.informers.pods, job::metrics::finalizers);
+    work.enqueue_adopters(&mut setup.informers.pods, adopters(&setup.caches.jobs, selects));
+    enqueue_orphan_pods(setup, &work);
+    setup.samples.record_on_change(&mut setup.informers.jobs, job::metrics::externally_managed);
+    setup.samples.record_on_change(&mut setup.informers.pods, job::metrics::finalizer_samples);
     let controller =
         JobController { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoffs: Mutex::default() };
     Built { skips: Some(&JOB_SKIPS), ..built(work, setup.flags.concurrent_job_syncs, controller) }
 }
 
 /// Queues pods with the tracking finalizer whose Job is missing or has just been deleted.
-fn on_strays(setup: &mut Setup, work: &Work) {
-    let key = |pod: &Pod| Key::new(pod.namespace(), &format!("{STRAY}{}", pod.name()));
-    let (waker, caches) = (work.clone(), setup.caches.clone());
+fn enqueue_orphan_pods(setup: &mut Setup, work: &WorkQueue) {
+    let key = |pod: &Pod| Key::new(pod.namespace(), &format!("{ORPHAN_KEY_PREFIX}{}", pod.name()));
+    let (queue, caches) = (work.clone(), setup.caches.clone());
     setup.informers.pods.on_change(move |change| {
-        if release(&caches, change.object()).is_some() {
-            waker.add(key(change.object()));
+        if finalizer_removal(&caches, change.object()).is_some() {
+            queue.add(key(change.object()));
         }
     });
-    let (waker, indexes) = (work.clone(), setup.indexes.clone());
+    let (queue, indexes) = (work.clone(), setup.indexes.clone());
     setup.informers.jobs.on_change(move |change| {
         let gone = match change {
             Change::Deleted(old) => old,
@@ -67,19 +67,22 @@ fn on_strays(setup: &mut Setup, work: &Work) {
             _ => return,
         };
         let pods = indexes.pods.candidates(gone.uid(), gone.namespace());
-        pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).for_each(|pod| waker.add(key(pod)));
+        pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).for_each(|pod| queue.add(key(pod)));
     });
 }
 
-fn release(caches: &Caches, pod: &Pod) -> Option<Op> {
-    job::release_stray(pod, |name| caches.jobs.get(&Key::new(pod.namespace(), name)))
+fn finalizer_removal(caches: &Caches, pod: &Pod) -> Option<Op> {
+    job::remove_orphan_finalizer(pod, |name| caches.jobs.get(&Key::new(pod.namespace(), name)))
 }
 
 impl Controller for JobController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        if let Some(name) = key.name.strip_prefix(STRAY) {
+        if let Some(name) = key.name.strip_prefix(ORPHAN_KEY_PREFIX) {
             let pod = self.caches.pods.get(&Key::new(&key.namespace, name));
-            return Plan { ops: Vec::from_iter(pod.and_then(|pod| release(&self.caches, &pod))), ..Plan::default() };
+            return Plan {
+                ops: Vec::from_iter(pod.and_then(|pod| finalizer_removal(&self.caches, &pod))),
+                ..Plan::default()
+            };
         }
         let known = self.backoffs.lock().remove(key);
         let Some(job) = self.caches.jobs.get(key) else { return Plan::default() };

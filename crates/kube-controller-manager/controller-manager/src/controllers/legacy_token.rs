@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::kube::{Api, Client};
 use client::{Change, Key};
-use controllers::legacy_token::{self, INVALID_SINCE, RECHECK, TRACKING};
+use controllers::legacy_token::{self, INVALID_SINCE, RECHECK, TRACKING_MAP};
 use controllers::meta::Meta;
 use controllers::{Failure, Plan, service_account_token};
 use futures::future::BoxFuture;
@@ -29,7 +29,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("legacy_serviceaccount_token_cleaner");
     let period = setup.flags.legacy_service_account_token_clean_up_period;
     let controller = LegacyTokenController { caches: setup.caches.clone(), period, postponed: Arc::default() };
-    let (waker, postponed) = (work.clone(), controller.postponed.clone());
+    let (queue, postponed) = (work.clone(), controller.postponed.clone());
     setup.informers.token_secrets.on_change(move |change| {
         let key = Key::of(change.object().as_ref());
         if let Change::Updated { old, new } = change
@@ -38,16 +38,16 @@ pub fn build(setup: &mut Setup) -> Built {
         {
             postponed.lock().insert(key.clone());
         }
-        waker.add(key);
+        queue.add(key);
     });
-    let waker = work.clone();
+    let queue = work.clone();
     setup.informers.service_accounts.on_change(move |change| {
         let account = change.object();
         let names = account.secrets.iter().flatten().filter_map(|listed| listed.name.as_deref());
-        names.for_each(|name| waker.add(Key::new(account.namespace(), name)));
+        names.for_each(|name| queue.add(Key::new(account.namespace(), name)));
     });
-    let (waker, secrets) = (work.clone(), setup.caches.token_secrets.clone());
-    setup.informers.token_tracking.on_change(move |_| waker.add_each(&secrets.list()));
+    let (queue, secrets) = (work.clone(), setup.caches.token_secrets.clone());
+    setup.informers.token_tracking.on_change(move |_| queue.add_each(&secrets.list()));
     Built { reads_secrets: true, ..built(work, 1, controller) }
 }
 
@@ -59,7 +59,7 @@ impl Controller for LegacyTokenController {
         let plan = self.caches.token_secrets.get(key).and_then(|secret| {
             let account = Key::new(&key.namespace, service_account_token::account_name(&secret));
             let account = self.caches.service_accounts.get(&account)?;
-            let tracking = self.caches.token_tracking.get(&Key::new("kube-system", TRACKING))?;
+            let tracking = self.caches.token_tracking.get(&Key::new("kube-system", TRACKING_MAP))?;
             Some(legacy_token::plan(&secret, &account, &tracking, self.period, now))
         });
         plan.unwrap_or_default()

@@ -13,7 +13,7 @@ use crate::informers::{Caches, Informers};
 use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
-use crate::work::{Controller, Metrics, Work};
+use crate::work::{Controller, Metrics, WorkQueue};
 
 mod balancer;
 mod bootstrap_token;
@@ -64,7 +64,7 @@ pub struct Setup<'a> {
 
 /// A controller ready to run.
 pub struct Built {
-    pub work: Work,
+    pub work: WorkQueue,
     pub workers: usize,
     pub controller: Arc<dyn Controller>,
     /// Whether plans read a Secret cache. Other controllers start without those, which one undecryptable Secret keeps
@@ -74,7 +74,7 @@ pub struct Built {
     pub skips: Option<&'static Metric>,
 }
 
-type Build = fn(&mut Setup) -> Built;
+type BuildFn = fn(&mut Setup) -> Built;
 
 pub struct Row {
     /// The name in `--controllers`.
@@ -85,10 +85,10 @@ pub struct Row {
     pub component: &'static str,
     /// Its ServiceAccount with `--use-service-account-credentials`. If empty, it uses the manager's credentials.
     pub account: &'static str,
-    pub build: Build,
+    pub build: BuildFn,
 }
 
-const fn row([name, alias]: [&'static str; 2], component: &'static str, account: &'static str, build: Build) -> Row {
+const fn row([name, alias]: [&'static str; 2], component: &'static str, account: &'static str, build: BuildFn) -> Row {
     Row { name, alias, component, account, build }
 }
 
@@ -288,18 +288,18 @@ pub const TABLE: &[Row] = &[
 ];
 
 impl Setup<'_> {
-    pub fn work(&self, name: &'static str) -> Work {
-        Work::new(name, self.metrics)
+    pub fn work(&self, name: &'static str) -> WorkQueue {
+        WorkQueue::new(name, self.metrics)
     }
 }
 
-pub fn built(work: Work, workers: usize, controller: impl Controller) -> Built {
+pub fn built(work: WorkQueue, workers: usize, controller: impl Controller) -> Built {
     Built { work, workers, controller: Arc::new(controller), reads_secrets: false, skips: None }
 }
 
 /// Builds a controller that needs only [`Controller::plan`]. `plan` returns `None` if there is nothing to do.
 pub fn from_fn(
-    work: Work,
+    work: WorkQueue,
     workers: usize,
     plan: impl Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static,
 ) -> Built {

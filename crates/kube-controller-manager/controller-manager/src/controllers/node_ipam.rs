@@ -2,7 +2,7 @@
 //! the allocations.
 
 use client::{Change, Key};
-use controllers::metrics::NODE_RELEASES;
+use controllers::metrics::CIDR_RELEASES;
 use controllers::node_ipam::{self, Observed, Reserved};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
@@ -14,18 +14,18 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("cidrallocator_node");
     let pools = setup.flags.pools.clone();
     if !pools.is_empty() {
-        let (waker, waiting) =
-            (work.clone(), Index::follow(&mut setup.informers.nodes, |node| lacks(node).then(String::new)));
+        let (queue, waiting) =
+            (work.clone(), Index::new(&mut setup.informers.nodes, |node| lacks_cidr(node).then(String::new)));
         setup.informers.nodes.on_change(move |change| {
             let nodes =
                 if matches!(change, Change::Deleted(_)) { waiting.get("") } else { vec![change.object().clone()] };
-            nodes.iter().filter(|node| lacks(node)).for_each(|node| waker.add(Key::of(node.as_ref())));
+            nodes.iter().filter(|node| lacks_cidr(node)).for_each(|node| queue.add(Key::of(node.as_ref())));
         });
     }
     let all = pools.clone();
-    setup.samples.follow(&mut setup.informers.nodes, move |old, new| {
-        let left = all.iter().filter(|pool| new.is_none() && old.is_some_and(|node| pool.serves(node)));
-        left.map(|pool| NODE_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
+    setup.samples.record_on_change(&mut setup.informers.nodes, move |old, new| {
+        let left = all.iter().filter(|pool| new.is_none() && old.is_some_and(|node| pool.has_cidr_of(node)));
+        left.map(|pool| CIDR_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
     });
     let services = setup.flags.service_cluster_ip_range.clone();
     let (nodes, reserved) = (setup.caches.nodes.clone(), Mutex::new(Reserved::new()));
@@ -36,6 +36,6 @@ pub fn build(setup: &mut Setup) -> Built {
     })
 }
 
-fn lacks(node: &Node) -> bool {
+fn lacks_cidr(node: &Node) -> bool {
     node_ipam::cidrs(node).is_empty()
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use client::{Change, Key};
 use controllers::eviction_rate::{EvictionLimiter, EvictionPermit, Rates};
 use controllers::meta::Meta;
-use controllers::metrics::{NODE_CHECK, NODE_EVICTIONS, Sample};
-use controllers::node_lifecycle::lease_checks::{Checks, TOLERANCE};
+use controllers::metrics::{NODE_EVICTIONS, NODE_HEALTH_DURATION, Sample};
+use controllers::node_lifecycle::lease_checks::{LeaseChecks, OUTAGE_THRESHOLD};
 use controllers::node_lifecycle::{
     self, Config, Heartbeat, Observed, is_ready, needs_eviction_permit, ready_condition, zone_of,
 };
@@ -21,16 +21,16 @@ use tokio::time::Instant;
 use super::{Built, Setup, built};
 use crate::index::Index;
 use crate::indexes::Indexes;
-use crate::informers::{Caches, Feed, NODE_LEASES};
-use crate::work::{Controller, Work};
+use crate::informers::{Caches, NODE_LEASES, Source};
+use crate::work::{Controller, WorkQueue};
 
 struct NodeLifecycleController {
     caches: Caches,
     indexes: Indexes,
-    counted: Index<Node>,
+    health_index: Index<Node>,
     config: Config,
     heartbeats: Mutex<HashMap<String, Heartbeat>>,
-    checks: Arc<Mutex<Checks>>,
+    checks: Arc<Mutex<LeaseChecks>>,
     healthy: Arc<HealthyNodes>,
     rates: Rates,
     limiter: Mutex<EvictionLimiter>,
@@ -42,7 +42,7 @@ struct HealthyNodes(Mutex<HashMap<String, Option<(Timestamp, Instant)>>>);
 
 impl HealthyNodes {
     /// Records the renewal of a healthy node's Lease. Returns false for any other change, which needs a plan.
-    fn absorb(&self, change: &Change<Lease>) -> bool {
+    fn record_if_renewal(&self, change: &Change<Lease>) -> bool {
         let renew_time = |lease: &Lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0);
         let Change::Updated { old, new } = change else { return false };
         let Some(renewed) = renew_time(new).filter(|time| Some(*time) != renew_time(old)) else { return false };
@@ -65,16 +65,16 @@ impl HealthyNodes {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("node_lifecycle_controller");
-    let counted = Index::follow(&mut setup.informers.nodes, node_lifecycle::health_keys);
-    work.on_self(&mut setup.informers.nodes);
+    let health_index = Index::new(&mut setup.informers.nodes, node_lifecycle::health_keys);
+    work.enqueue_on_change(&mut setup.informers.nodes);
     let healthy = Arc::new(HealthyNodes::default());
-    let (waker, renewals) = (work.clone(), healthy.clone());
+    let (queue, renewals) = (work.clone(), healthy.clone());
     setup.informers.leases.on_change(move |change| {
-        if !renewals.absorb(change) {
-            waker.add(Key::new("", change.object().name()));
+        if !renewals.record_if_renewal(change) {
+            queue.add(Key::new("", change.object().name()));
         }
     });
-    wake_unready(&mut setup.informers.nodes, work.clone());
+    enqueue_unready_nodes(&mut setup.informers.nodes, work.clone());
     setup.informers.nodes.on_change(log_readiness);
     setup.informers.pods.on_change(log_eviction);
     let config =
@@ -90,7 +90,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let controller = NodeLifecycleController {
         caches,
         indexes,
-        counted,
+        health_index,
         config,
         heartbeats: Mutex::default(),
         checks: Arc::default(),
@@ -136,12 +136,12 @@ fn log_eviction(change: &Change<Pod>) {
 }
 
 /// Queues all unready nodes when any node's readiness or labels change, because their eviction depends on zone health.
-fn wake_unready(nodes: &mut Feed<Node>, waker: Work) {
-    let unready = Index::follow(nodes, |node| (!is_ready(node)).then(String::new));
+fn enqueue_unready_nodes(nodes: &mut Source<Node>, queue: WorkQueue) {
+    let unready = Index::new(nodes, |node| (!is_ready(node)).then(String::new));
     nodes.on_change(move |change| {
         let counts_as = |node: &Node| (is_ready(node), node.meta().labels.clone());
         if !matches!(change, Change::Updated { old, new } if counts_as(old) == counts_as(new)) {
-            unready.get("").iter().for_each(|node| waker.add(Key::of(node.as_ref())));
+            unready.get("").iter().for_each(|node| queue.add(Key::of(node.as_ref())));
         }
     });
 }
@@ -150,32 +150,32 @@ impl Controller for NodeLifecycleController {
     fn samples(&self, key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
         // The counter starts at zero in each zone, so that `increase()` sees the first eviction.
         let evictions = self.caches.nodes.get(key).map(|node| NODE_EVICTIONS.of(0).with("zone", &zone_of(&node)));
-        evictions.into_iter().chain([NODE_CHECK.of(took.as_secs_f64())]).collect()
+        evictions.into_iter().chain([NODE_HEALTH_DURATION.of(took.as_secs_f64())]).collect()
     }
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        // First, so that a renewal that arrives during this plan queues another.
+        // This comes first, so that a renewal that arrives during this sync queues another.
         let renewal = self.healthy.remove(&key.name, now);
         let Some(node) = self.caches.nodes.get(key) else {
-            self.limiter.lock().withdraw(&key.name);
+            self.limiter.lock().cancel_request(&key.name);
             let known = self.heartbeats.lock().remove(&key.name);
             return known.map(|_| node_lifecycle::removed(&key.name)).unwrap_or_default();
         };
         let (mut heartbeat, grace) = (self.heartbeats.lock().remove(&key.name), self.config.grace_of(&node));
         if let Some((heartbeat, (renew_time, seen))) = heartbeat.as_mut().zip(renewal) {
-            heartbeat.note_renewal(renew_time, seen);
-            self.checks.lock().note_renewal(seen, self.config.grace);
+            heartbeat.record_renewal(renew_time, seen);
+            self.checks.lock().record_renewal(seen, self.config.grace);
         }
         let is_marked = ready_condition(&node).is_some_and(|ready| ready.status == "Unknown");
         let is_confirmed =
-            is_marked || heartbeat.as_ref().is_some_and(|beat| self.checks.lock().confirms(beat.seen, grace));
+            is_marked || heartbeat.as_ref().is_some_and(|beat| self.checks.lock().is_overdue(beat.seen, grace));
         let lease = self.caches.leases.get(&Key::new(NODE_LEASES, &key.name));
         let pods = if is_ready(&node) { Vec::new() } else { self.indexes.pods_by_node.get(&key.name) };
         let observed = Observed { node: &node, lease: lease.as_deref(), pods: &pods, permit: self.permit(&node, now) };
         let mut plan = node_lifecycle::plan(&observed, &mut heartbeat, &self.config, is_confirmed, now);
         if let Some(beat) = heartbeat.as_ref().filter(|_| !is_marked) {
             let mut checks = self.checks.lock();
-            if !checks.confirms(beat.seen, grace) || !is_confirmed {
+            if !checks.is_overdue(beat.seen, grace) || !is_confirmed {
                 plan.requeue(checks.requeue_after(beat.seen, grace, now));
                 if checks.start(beat.seen, grace, now) {
                     self.check_leases(now);
@@ -191,26 +191,28 @@ impl Controller for NodeLifecycleController {
 }
 
 impl NodeLifecycleController {
-    /// Checks the Lease cache in the background. The task ends with the informer at the latest.
+    /// Runs a Lease check in the background. The task ends at the latest when the informer stops.
     fn check_leases(&self, now: Timestamp) {
         let (leases, checks, grace) = (self.caches.leases.clone(), self.checks.clone(), self.config.grace);
         let started = tokio::time::Instant::now();
         tokio::spawn(async move {
-            leases.catch_up_if_responsive(TOLERANCE).await;
+            leases.catch_up_if_responsive(OUTAGE_THRESHOLD).await;
             checks.lock().finish(now, started.elapsed(), grace);
         });
     }
 
     /// Returns whether the node may get a NoExecute taint if it is not ready.
     fn permit(&self, node: &Node, now: Timestamp) -> EvictionPermit {
-        let zone = || node_lifecycle::zone_counts(|heading| self.counted.count(heading), &zone_of(node));
+        let zone = || node_lifecycle::zone_counts(|key| self.health_index.count(key), &zone_of(node));
         let permit = match (!is_ready(node)).then(zone) {
             None => EvictionPermit::Now,
             Some(None) => EvictionPermit::AllNodesUnready,
             Some(Some(_)) if !needs_eviction_permit(node) => EvictionPermit::Later(None),
-            Some(Some(zone)) => return self.limiter.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now),
+            Some(Some(zone)) => {
+                return self.limiter.lock().request_permit(&zone_of(node), node.name(), self.rates.of(zone), now);
+            }
         };
-        self.limiter.lock().withdraw(node.name());
+        self.limiter.lock().cancel_request(node.name());
         permit
     }
 }
@@ -234,7 +236,7 @@ mod tests {
             Arc::new(serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).expect("a Lease"))
         };
         let (healthy, at) = (HealthyNodes::default(), |second| Timestamp::from_second(second).expect("in range"));
-        let absorbs = |old, new| healthy.absorb(&Change::Updated { old: lease(old), new: lease(new) });
+        let absorbs = |old, new| healthy.record_if_renewal(&Change::Updated { old: lease(old), new: lease(new) });
         assert!(!absorbs(0, 1));
         healthy.insert("a");
         assert!(absorbs(1, 2));
@@ -257,11 +259,11 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_recovers_wakes_the_nodes_that_are_still_silent() {
+    fn a_recovering_zone_queues_its_unready_nodes() {
         let (mut nodes, work) = (Informers::default().nodes, crate::testing::work());
-        wake_unready(&mut nodes, work.clone());
+        enqueue_unready_nodes(&mut nodes, work.clone());
         let woken = |name: &str, ready: &str| {
-            nodes.tell(&Change::Updated { old: node(name, "Unknown"), new: node(name, ready) });
+            nodes.dispatch(&Change::Updated { old: node(name, "Unknown"), new: node(name, ready) });
             work.queue.held_keys()
         };
         assert_eq!(["a", "b", "c"].map(|name| woken(name, "Unknown")), [Some(0); 3]);

@@ -11,14 +11,14 @@ const WORKERS: usize = 5;
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ttlcontroller");
-    let (waker, nodes, previous) = (work.clone(), setup.caches.nodes.clone(), Mutex::new(Vec::new()));
+    let (queue, nodes, previous) = (work.clone(), setup.caches.nodes.clone(), Mutex::new(Vec::new()));
     setup.informers.nodes.on_change(move |change| {
-        let (node, suitable, mut previous) = (change.object(), node_ttl::suitable(nodes.count()), previous.lock());
+        let (node, suitable, mut previous) = (change.object(), node_ttl::suitable_ttls(nodes.count()), previous.lock());
         if *previous != suitable {
             *previous = suitable;
-            waker.add_each(&nodes.list());
+            queue.add_each(&nodes.list());
         } else if node.annotation(node_ttl::ANNOTATION).is_none_or(|ttl| !suitable.contains(&ttl)) {
-            waker.add(Key::of(node.as_ref()));
+            queue.add(Key::of(node.as_ref()));
         }
     });
     let nodes = setup.caches.nodes.clone();

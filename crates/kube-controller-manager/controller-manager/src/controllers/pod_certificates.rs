@@ -14,7 +14,7 @@ use crate::informers::Cache;
 use crate::work::Controller;
 
 /// How often the publisher checks whether discovery has found the kind. An empty list sends no event.
-const RECHECK: Duration = Duration::from_secs(10);
+const DISCOVERY_RECHECK: Duration = Duration::from_secs(10);
 
 struct Publisher {
     bundles: Cache<ClusterTrustBundle>,
@@ -25,8 +25,8 @@ pub fn publisher(setup: &mut Setup) -> Built {
     let work = setup.work("ca_cert_publisher_cluster_trust_bundles");
     let pem = setup.flags.root_ca.clone().unwrap_or_default();
     if setup.flags.features().is_on(Gate::ClusterTrustBundle) && !pem.is_empty() {
-        let waker = work.clone();
-        setup.informers.trust_bundles.on_change(move |_| waker.add(Key::default()));
+        let queue = work.clone();
+        setup.informers.trust_bundles.on_change(move |_| queue.add(Key::default()));
         work.add(Key::default());
     }
     built(work, 1, Publisher { bundles: setup.caches.trust_bundles.clone(), pem })
@@ -41,7 +41,7 @@ impl Controller for Publisher {
 
     fn plan(&self, _key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         if !self.bundles.is_served() {
-            return Plan { requeue_after: Some(RECHECK), ..Plan::default() };
+            return Plan { requeue_after: Some(DISCOVERY_RECHECK), ..Plan::default() };
         }
         pod_certificates::publish(&self.pem, &self.bundles.list())
     }
@@ -49,7 +49,7 @@ impl Controller for Publisher {
 
 pub fn cleaner(setup: &mut Setup) -> Built {
     let work = setup.work("podcertificaterequest_cleaner");
-    work.on_self(&mut setup.informers.certificate_requests);
+    work.enqueue_on_change(&mut setup.informers.certificate_requests);
     let requests = setup.caches.certificate_requests.clone();
     from_fn(work, 1, move |key, now| Some(pod_certificates::clean(&*requests.get(key)?, now)))
 }

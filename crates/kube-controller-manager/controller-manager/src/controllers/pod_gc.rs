@@ -24,7 +24,7 @@ struct PodGcController {
     caches: Caches,
     by_node: Index<Pod>,
     /// Pods that have finished or are being deleted, in one bucket.
-    ending: Index<Pod>,
+    finished_or_terminating: Index<Pod>,
     threshold: i32,
     /// Nodes that pods are bound to but that are not in the cache, and since when.
     missing: Mutex<HashMap<String, Timestamp>>,
@@ -32,23 +32,23 @@ struct PodGcController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("podgc");
-    let ending =
-        Index::follow(&mut setup.informers.pods, |pod| (pod.deleting() || pods::is_terminal(pod)).then(String::new));
-    let (waker, nodes) = (work.clone(), setup.caches.nodes.clone());
+    let finished_or_terminating =
+        Index::new(&mut setup.informers.pods, |pod| (pod.deleting() || pods::is_terminal(pod)).then(String::new));
+    let (queue, nodes) = (work.clone(), setup.caches.nodes.clone());
     setup.informers.pods.on_change(move |change| {
         let pod = change.object();
         let node = pods::node_name(pod);
         let known = nodes.get(&Key::new("", node));
-        let lost = !node.is_empty() && known.is_none();
-        let stuck = pod.deleting() && known.is_none_or(|node| pod_gc::is_out_of_service(&node));
-        if !matches!(change, Change::Deleted(_)) && (lost || stuck || pods::is_terminal(pod)) {
-            waker.add_after(Key::default(), BATCH_DELAY);
+        let is_orphaned = !node.is_empty() && known.is_none();
+        let is_stuck = pod.deleting() && known.is_none_or(|node| pod_gc::is_out_of_service(&node));
+        if !matches!(change, Change::Deleted(_)) && (is_orphaned || is_stuck || pods::is_terminal(pod)) {
+            queue.add_after(Key::default(), BATCH_DELAY);
         }
     });
-    let waker = work.clone();
+    let queue = work.clone();
     setup.informers.nodes.on_change(move |change| {
         if matches!(change, Change::Deleted(_)) || pod_gc::is_out_of_service(change.object()) {
-            waker.add_after(Key::default(), BATCH_DELAY);
+            queue.add_after(Key::default(), BATCH_DELAY);
         }
     });
     let (caches, threshold) = (setup.caches.clone(), setup.flags.terminated_pod_gc_threshold);
@@ -58,7 +58,7 @@ pub fn build(setup: &mut Setup) -> Built {
         PodGcController {
             caches,
             by_node: setup.indexes.pods_by_node.clone(),
-            ending,
+            finished_or_terminating,
             threshold,
             missing: Mutex::default(),
         },
@@ -72,7 +72,7 @@ impl Controller for PodGcController {
         let observed = Observed {
             pods: &all,
             node: &|name| self.caches.nodes.get(&Key::new("", name)),
-            long_gone: &|name| {
+            is_quarantine_over: &|name| {
                 missing.get(name).is_some_and(|since| since.checked_add(QUARANTINE).is_ok_and(|end| end <= now))
             },
             terminated_threshold: self.threshold,
@@ -88,11 +88,11 @@ impl Controller for PodGcController {
 }
 
 impl PodGcController {
-    /// Returns the pods that a plan could delete: those that are ending, and those on unknown nodes.
+    /// Returns the pods that a plan could delete: finished and terminating ones, and those on unknown nodes.
     fn candidates(&self) -> Vec<Arc<Pod>> {
         let unknown =
             self.by_node.names().into_iter().filter(|node| self.caches.nodes.get(&Key::new("", node)).is_none());
-        let mut all = self.ending.get("");
+        let mut all = self.finished_or_terminating.get("");
         all.extend(unknown.flat_map(|node| self.by_node.get(&node)));
         all.sort_by(|a, b| a.uid().cmp(b.uid()));
         all.dedup_by(|a, b| a.uid() == b.uid());

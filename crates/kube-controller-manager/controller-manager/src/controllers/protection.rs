@@ -18,23 +18,23 @@ use parking_lot::Mutex;
 
 use super::{Built, Setup, built, from_fn};
 use crate::index::Index;
-use crate::informers::{Cache, Feed, Object};
-use crate::work::{Controller, Work, is_unused};
+use crate::informers::{Cache, Object, Source};
+use crate::work::{Controller, WorkQueue, is_unused};
 
-struct Claims {
+struct PvcProtectionController {
     claims: Cache<PersistentVolumeClaim>,
     pods: Index<Pod>,
     /// The UIDs of PVCs that were terminating when a live list of pods began, and that no listed pod uses. This lets
     /// one list serve many PVCs.
-    cleared: Arc<Mutex<HashMap<Key, String>>>,
-    sets_unused: bool,
+    confirmed_unused: Arc<Mutex<HashMap<Key, String>>>,
+    sets_unused_condition: bool,
 }
 
 pub fn claims(setup: &mut Setup) -> Built {
     let work = setup.work("pvcprotection");
-    work.on_self(&mut setup.informers.claims);
-    let sets_unused = setup.flags.features().is_on(Gate::PersistentVolumeClaimUnusedSinceTime);
-    let (claims, waker) = (setup.caches.claims.clone(), work.clone());
+    work.enqueue_on_change(&mut setup.informers.claims);
+    let sets_unused_condition = setup.flags.features().is_on(Gate::PersistentVolumeClaimUnusedSinceTime);
+    let (claims, queue) = (setup.caches.claims.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let pod = change.object();
         // A relist reports a pod that was recreated with other volumes as an update.
@@ -44,32 +44,32 @@ pub fn claims(setup: &mut Setup) -> Built {
         };
         for name in replaced.into_iter().chain([pod]).flat_map(|pod| protection::claims(pod)) {
             let key = Key { namespace: pod.namespace().to_owned(), name };
-            if claims.get(&key).is_some_and(|claim| sets_unused || claim.deleting()) {
-                waker.add(key);
+            if claims.get(&key).is_some_and(|claim| sets_unused_condition || claim.deleting()) {
+                queue.add(key);
             }
         }
     });
     built(
         work,
         2,
-        Claims {
+        PvcProtectionController {
             claims: setup.caches.claims.clone(),
             pods: setup.indexes.pods_by_claim.clone(),
-            cleared: Arc::default(),
-            sets_unused,
+            confirmed_unused: Arc::default(),
+            sets_unused_condition,
         },
     )
 }
 
-impl Controller for Claims {
+impl Controller for PvcProtectionController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(claim) = self.claims.get(key) else {
-            self.cleared.lock().remove(key);
+            self.confirmed_unused.lock().remove(key);
             return Plan::default();
         };
         let pods = self.pods.get(&key.to_string());
         let plan = protection::claim(&claim, &pods, now);
-        match (plan.is_empty(), self.sets_unused) {
+        match (plan.is_empty(), self.sets_unused_condition) {
             (false, _) => plan,
             (true, true) => unused::plan(&claim, &pods, now),
             (true, false) => unused::remove(&claim),
@@ -78,23 +78,25 @@ impl Controller for Claims {
 
     fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let claim = self.claims.get(key).filter(|_| plan.removes_finalizer())?;
-        if self.cleared.lock().get(key).is_some_and(|uid| uid == claim.uid()) {
+        if self.confirmed_unused.lock().get(key).is_some_and(|uid| uid == claim.uid()) {
             return None;
         }
-        let going = self.claims.list_in(&key.namespace).into_iter().filter(|claim| claim.deleting());
-        let mut free: HashMap<Key, Arc<PersistentVolumeClaim>> = going.map(|claim| (Key::of(&*claim), claim)).collect();
-        let (pods, key, cleared) = (Api::namespaced(client.clone(), &key.namespace), key.clone(), self.cleared.clone());
+        let terminating = self.claims.list_in(&key.namespace).into_iter().filter(|claim| claim.deleting());
+        let mut free: HashMap<Key, Arc<PersistentVolumeClaim>> =
+            terminating.map(|claim| (Key::of(&*claim), claim)).collect();
+        let (pods, key, confirmed_unused) =
+            (Api::namespaced(client.clone(), &key.namespace), key.clone(), self.confirmed_unused.clone());
         Some(Box::pin(async move {
             let holds = |pod: &Pod| {
                 for named in protection::claims(pod).map(|name| Key::new(&key.namespace, &name)) {
-                    if free.get(&named).is_some_and(|claim| protection::holds(pod, claim)) {
+                    if free.get(&named).is_some_and(|claim| protection::uses_pvc(pod, claim)) {
                         free.remove(&named);
                     }
                 }
                 !free.contains_key(&key)
             };
             let is_free = is_unused(pods, holds).await;
-            cleared
+            confirmed_unused
                 .lock()
                 .extend(free.into_iter().filter(|_| is_free).map(|(key, claim)| (key, claim.uid().to_owned())));
             is_free
@@ -104,13 +106,13 @@ impl Controller for Claims {
 
 pub fn pod_groups(setup: &mut Setup) -> Built {
     let work = setup.work("podgroupprotection");
-    work.on_self(&mut setup.informers.pod_groups);
-    let (groups, waker) = (setup.caches.pod_groups.clone(), work.clone());
+    work.enqueue_on_change(&mut setup.informers.pod_groups);
+    let (groups, queue) = (setup.caches.pod_groups.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let key = protection::group_of(change.object()).map(|name| Key::new(change.object().namespace(), name));
         key.filter(|key| groups.get(key).is_some_and(|group| group.deleting()))
             .into_iter()
-            .for_each(|key| waker.add(key));
+            .for_each(|key| queue.add(key));
     });
     let (groups, pods) = (setup.caches.pod_groups.clone(), setup.caches.pods.clone());
     from_fn(work, 2, move |key, now| {
@@ -122,14 +124,14 @@ pub fn pod_groups(setup: &mut Setup) -> Built {
 
 pub fn volumes(setup: &mut Setup) -> Built {
     let work = setup.work("pvprotection");
-    work.on_self(&mut setup.informers.volumes);
+    work.enqueue_on_change(&mut setup.informers.volumes);
     let volumes = setup.caches.volumes.clone();
     from_fn(work, 1, move |key, now| Some(protection::volume(&*volumes.get(key)?, now)))
 }
 
 pub fn attributes_classes(setup: &mut Setup) -> Built {
     let work = setup.work("vacprotection");
-    work.on_self(&mut setup.informers.attributes_classes);
+    work.enqueue_on_change(&mut setup.informers.attributes_classes);
     let classes = setup.caches.attributes_classes.clone();
     enqueue_terminating(&mut setup.informers.volumes, &classes, &work);
     enqueue_terminating(&mut setup.informers.claims, &classes, &work);
@@ -140,9 +142,9 @@ pub fn attributes_classes(setup: &mut Setup) -> Built {
 }
 
 /// Queues all terminating classes on every change. There are few of them.
-fn enqueue_terminating<K: Object>(feed: &mut Feed<K>, classes: &Cache<VolumeAttributesClass>, work: &Work) {
-    let (classes, waker) = (classes.clone(), work.clone());
-    feed.on_change(move |_| {
-        classes.list().iter().filter(|class| class.deleting()).for_each(|class| waker.add(Key::of(class.as_ref())));
+fn enqueue_terminating<K: Object>(source: &mut Source<K>, classes: &Cache<VolumeAttributesClass>, work: &WorkQueue) {
+    let (classes, queue) = (classes.clone(), work.clone());
+    source.on_change(move |_| {
+        classes.list().iter().filter(|class| class.deleting()).for_each(|class| queue.add(Key::of(class.as_ref())));
     });
 }

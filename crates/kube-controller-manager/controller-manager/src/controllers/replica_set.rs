@@ -23,10 +23,10 @@ struct ReplicaSetController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("replicaset");
-    work.on_self(&mut setup.informers.replica_sets);
-    work.on_owned::<ReplicaSet, Pod>(&mut setup.informers.pods);
+    work.enqueue_on_change(&mut setup.informers.replica_sets);
+    work.enqueue_owner::<ReplicaSet, Pod>(&mut setup.informers.pods);
     let labels = setup.indexes.labels.clone();
-    work.on_orphan(&mut setup.informers.pods, move |pod| {
+    work.enqueue_adopters(&mut setup.informers.pods, move |pod| {
         labels.replica_sets_of(pod).iter().map(|set| Key::of(set.as_ref())).collect()
     });
     let controller = ReplicaSetController { sets: setup.caches.replica_sets.clone(), indexes: setup.indexes.clone() };

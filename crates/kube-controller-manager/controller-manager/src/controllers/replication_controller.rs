@@ -20,13 +20,13 @@ struct ReplicationManager {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("replicationmanager");
-    work.on_self(&mut setup.informers.replication_controllers);
-    work.on_owned::<ReplicationController, Pod>(&mut setup.informers.pods);
+    work.enqueue_on_change(&mut setup.informers.replication_controllers);
+    work.enqueue_owner::<ReplicationController, Pod>(&mut setup.informers.pods);
     let selects = |controller: &ReplicationController, labels: Option<&Labels>| {
         let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         wanted.is_some_and(|wanted| !wanted.is_empty() && selector::contains(labels, wanted))
     };
-    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.replication_controllers, selects));
+    work.enqueue_adopters(&mut setup.informers.pods, adopters(&setup.caches.replication_controllers, selects));
     let manager = ReplicationManager {
         controllers: setup.caches.replication_controllers.clone(),
         indexes: setup.indexes.clone(),

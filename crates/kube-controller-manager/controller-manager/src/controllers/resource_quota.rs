@@ -15,99 +15,99 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Built, Setup, built};
-use crate::informers::{Cache, Caches, Feed, Object};
+use crate::informers::{Cache, Caches, Object, Source};
 use crate::object_counts::ObjectCounts;
-use crate::work::{Controller, Work};
+use crate::work::{Controller, WorkQueue};
 
 struct ResourceQuotaController {
     caches: Caches,
     counted: Arc<ObjectCounts>,
     sync_period: Duration,
-    waker: QuotaQueue,
+    queue: QuotaQueue,
 }
 
 /// The work queue, with a record of which syncs may lower usage. A sync that only follows a status write must not.
 #[derive(Clone)]
 struct QuotaQueue {
-    work: Work,
+    work: WorkQueue,
     /// When each quota was last fully recalculated, and whether the result was written. Removed when another is needed.
-    settled: Arc<Mutex<HashMap<Key, (Instant, bool)>>>,
+    recalculated: Arc<Mutex<HashMap<Key, (Instant, bool)>>>,
 }
 
 impl QuotaQueue {
     fn add(&self, key: Key) {
-        self.settled.lock().remove(&key);
+        self.recalculated.lock().remove(&key);
         self.work.add(key);
     }
 
     /// Returns whether this sync is a full recalculation. One is due every `period`, because a charged object may never
     /// have been created.
     fn start_recalculation(&self, key: &Key, period: Duration) -> bool {
-        let mut settled = self.settled.lock();
-        let has_cause = settled.get(key).is_none_or(|(at, is_written)| !is_written || at.elapsed() >= period);
-        if has_cause {
-            settled.insert(key.clone(), (Instant::now(), false));
+        let mut recalculated = self.recalculated.lock();
+        let is_due = recalculated.get(key).is_none_or(|(at, is_written)| !is_written || at.elapsed() >= period);
+        if is_due {
+            recalculated.insert(key.clone(), (Instant::now(), false));
         }
-        has_cause
+        is_due
     }
 
-    fn settle(&self, key: &Key, is_done: bool) {
-        if let Some((_, is_written)) = self.settled.lock().get_mut(key) {
+    fn finish_recalculation(&self, key: &Key, is_done: bool) {
+        if let Some((_, is_written)) = self.recalculated.lock().get_mut(key) {
             *is_written |= is_done;
         }
     }
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = QuotaQueue { work: setup.work("resourcequota_primary"), settled: Arc::default() };
-    let waker = work.clone();
+    let work = QuotaQueue { work: setup.work("resourcequota_primary"), recalculated: Arc::default() };
+    let queue = work.clone();
     setup.informers.resource_quotas.on_change(move |change| {
         let quota = change.object();
         // Quota admission updates the usage constantly, which needs no recalculation.
         if !matches!(change, Change::Updated { .. }) || resource_quota::has_new_limits(quota) {
-            waker.add(Key::of(quota.as_ref()));
-        } else if resource_quota::lacks_a_count(quota) {
-            waker.work.add(Key::of(quota.as_ref()));
+            queue.add(Key::of(quota.as_ref()));
+        } else if resource_quota::lacks_usage(quota) {
+            queue.work.add(Key::of(quota.as_ref()));
         }
     });
     let quotas = &setup.caches.resource_quotas;
-    on_usage_drop(&mut setup.informers.pods, "pods", quotas, &work, |pod| Subject::Pod(Cow::Borrowed(pod)));
-    on_usage_drop(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
-    on_usage_drop(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| {
+    watch_usage(&mut setup.informers.pods, "pods", quotas, &work, |pod| Subject::Pod(Cow::Borrowed(pod)));
+    watch_usage(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
+    watch_usage(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| {
         Subject::Claim(Cow::Borrowed(c))
     });
-    on_usage_drop(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
+    watch_usage(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
         Subject::DeviceClaim(Cow::Borrowed(c), Default::default())
     });
-    let (all, waker) = (quotas.clone(), work.clone());
-    setup.informers.device_classes.on_change(move |_| wake(&all.list(), DEVICE_CLAIMS, &waker));
-    let (all, waker) = (quotas.clone(), work.clone());
-    setup.counted.on_fewer(move |resource, namespace| {
+    let (all, queue) = (quotas.clone(), work.clone());
+    setup.informers.device_classes.on_change(move |_| enqueue_affected(&all.list(), DEVICE_CLAIMS, &queue));
+    let (all, queue) = (quotas.clone(), work.clone());
+    setup.counted.on_count_drop(move |resource, namespace| {
         let quotas = if namespace.is_empty() { all.list() } else { all.list_in(namespace) };
-        wake(&quotas, resource, &waker);
+        enqueue_affected(&quotas, resource, &queue);
     });
     let controller = ResourceQuotaController {
         caches: setup.caches.clone(),
         counted: setup.counted.clone(),
         sync_period: setup.flags.resource_quota_sync_period,
-        waker: work.clone(),
+        queue: work.clone(),
     };
     built(work.work, setup.flags.concurrent_resource_quota_syncs, controller)
 }
 
 /// Queues the quotas that limit a resource when an object is deleted, or its usage or scope changes.
-fn on_usage_drop<K: Object>(
-    feed: &mut Feed<K>,
+fn watch_usage<K: Object>(
+    source: &mut Source<K>,
     resource: &'static str,
     quotas: &Cache<ResourceQuota>,
     work: &QuotaQueue,
     subject: fn(&K) -> Subject<'_>,
 ) {
     let (quotas, work) = (quotas.clone(), work.clone());
-    feed.on_change(move |change| {
+    source.on_change(move |change| {
         let quotas = quotas.list_in(change.object().namespace());
         if !quotas.is_empty() && changes_usage(change, &quotas, subject) {
-            wake(&quotas, resource, &work);
+            enqueue_affected(&quotas, resource, &work);
         }
     });
 }
@@ -123,7 +123,7 @@ fn changes_usage<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subject: 
     }
 }
 
-fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &QuotaQueue) {
+fn enqueue_affected(quotas: &[Arc<ResourceQuota>], resource: &str, work: &QuotaQueue) {
     // A quota with new limits may be writing its first count, which still includes the deleted object.
     let concerned = quotas
         .iter()
@@ -133,9 +133,9 @@ fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &QuotaQueue) {
 
 impl Controller for ResourceQuotaController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let may_have_shrunk = self.waker.start_recalculation(key, self.sync_period);
+        let may_have_shrunk = self.queue.start_recalculation(key, self.sync_period);
         let Some(quota) = self.caches.resource_quotas.get(key) else {
-            self.waker.settled.lock().remove(key);
+            self.queue.recalculated.lock().remove(key);
             return Plan::default();
         };
         let namespace = &key.namespace;
@@ -151,8 +151,8 @@ impl Controller for ResourceQuotaController {
         resource_quota::plan(&quota, &observed, self.sync_period, now)
     }
 
-    fn executed(&self, key: &Key, is_done: bool) {
-        self.waker.settle(key, is_done);
+    fn after_execute(&self, key: &Key, is_done: bool) {
+        self.queue.finish_recalculation(key, is_done);
     }
 }
 
@@ -164,24 +164,24 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_cause_lasts_until_its_count_is_written() {
-        let waker = QuotaQueue { work: crate::testing::work(), settled: Arc::default() };
+    async fn a_recalculation_is_repeated_until_its_result_is_written() {
+        let queue = QuotaQueue { work: crate::testing::work(), recalculated: Arc::default() };
         let (key, period) = (Key::new("n", "q"), Duration::from_secs(100));
         let count = |is_done: bool| {
-            let has_cause = waker.start_recalculation(&key, period);
-            waker.settle(&key, is_done);
-            has_cause
+            let is_due = queue.start_recalculation(&key, period);
+            queue.finish_recalculation(&key, is_done);
+            is_due
         };
         assert_eq!([false, true, false, true].map(count), [true, true, false, false]);
         tokio::time::advance(period).await;
-        assert!(waker.start_recalculation(&key, period));
-        waker.add(key.clone());
-        waker.settle(&key, true);
-        assert!(waker.start_recalculation(&key, period), "another has come during the write");
+        assert!(queue.start_recalculation(&key, period));
+        queue.add(key.clone());
+        queue.finish_recalculation(&key, true);
+        assert!(queue.start_recalculation(&key, period), "another has come during the write");
     }
 
     #[test]
-    fn a_pod_that_enters_or_leaves_a_scope_is_counted_anew() {
+    fn a_pod_that_enters_or_leaves_a_scope_causes_a_recount() {
         let pod = |deadline: Option<i64>| -> Pod {
             from_value(json!({"spec": {"containers": [], "activeDeadlineSeconds": deadline}})).expect("a pod")
         };

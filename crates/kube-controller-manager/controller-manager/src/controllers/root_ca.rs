@@ -18,9 +18,9 @@ struct RootCaController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("root_ca_cert_publisher");
-    work.on_self(&mut setup.informers.namespaces);
-    let waker = work.clone();
-    setup.informers.config_maps.on_change(move |change| waker.add(Key::new("", change.object().namespace())));
+    work.enqueue_on_change(&mut setup.informers.namespaces);
+    let queue = work.clone();
+    setup.informers.config_maps.on_change(move |change| queue.add(Key::new("", change.object().namespace())));
     built(work, 2, RootCaController { caches: setup.caches.clone(), pem: setup.flags.root_ca.clone() })
 }
 

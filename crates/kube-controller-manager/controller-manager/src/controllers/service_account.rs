@@ -8,13 +8,13 @@ use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("serviceaccount");
-    work.on_self(&mut setup.informers.namespaces);
-    let waker = work.clone();
+    work.enqueue_on_change(&mut setup.informers.namespaces);
+    let queue = work.clone();
     setup.informers.service_accounts.on_change(move |change| {
         if let Change::Deleted(account) = change
             && account.name() == DEFAULT_ACCOUNT
         {
-            waker.add(Key::new("", account.namespace()));
+            queue.add(Key::new("", account.namespace()));
         }
     });
     let (namespaces, accounts) = (setup.caches.namespaces.clone(), setup.caches.service_accounts.clone());

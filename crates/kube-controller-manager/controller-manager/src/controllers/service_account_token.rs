@@ -30,12 +30,12 @@ pub fn build(setup: &mut Setup) -> Built {
     let root_ca = setup.flags.root_ca.clone();
     let issuer = setup.flags.signer.clone().map(|signer| TokenIssuer { signer, root_ca });
     if issuer.is_some() {
-        work.on_self(&mut setup.informers.token_secrets);
-        let (waker, secrets) = (work.clone(), setup.caches.token_secrets.clone());
+        work.enqueue_on_change(&mut setup.informers.token_secrets);
+        let (queue, secrets) = (work.clone(), setup.caches.token_secrets.clone());
         setup.informers.service_accounts.on_change(move |change| {
             let account = change.object();
             let own = |secret: &Arc<_>| service_account_token::account_name(secret) == account.name();
-            secrets.list_in(account.namespace()).iter().filter(|s| own(s)).for_each(|s| waker.add(Key::of(s.as_ref())));
+            secrets.list_in(account.namespace()).iter().filter(|s| own(s)).for_each(|s| queue.add(Key::of(s.as_ref())));
         });
     } else {
         tracing::warn!("\"serviceaccount-token-controller\" is disabled because there is no private key");
@@ -44,7 +44,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let controller = from_fn(work, setup.flags.concurrent_serviceaccount_token_syncs, move |key, _now| {
         let issuer = issuer.as_ref()?;
         let Some(secret) = secrets.get(key) else {
-            return Some(service_account_token::plan_gone(
+            return Some(service_account_token::plan_deleted_secret(
                 &key.namespace,
                 &key.name,
                 &accounts.list_in(&key.namespace),

@@ -12,7 +12,7 @@ use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 
 use super::{Built, Setup, built};
 use crate::informers::Cache;
-use crate::work::{Controller, Work, is_unused};
+use crate::work::{Controller, WorkQueue, is_unused};
 
 struct ServiceCidrController {
     ranges: Cache<ServiceCIDR>,
@@ -21,18 +21,18 @@ struct ServiceCidrController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ipaddresses");
-    let going = |ranges: &Cache<ServiceCIDR>, work: &Work| {
+    let enqueue_terminating = |ranges: &Cache<ServiceCIDR>, work: &WorkQueue| {
         ranges.list().iter().filter(|range| range.deleting()).for_each(|range| work.add(Key::of(range.as_ref())));
     };
-    let (ranges, waker) = (setup.caches.service_cidrs.clone(), work.clone());
+    let (ranges, queue) = (setup.caches.service_cidrs.clone(), work.clone());
     setup.informers.service_cidrs.on_change(move |change| {
-        waker.add(Key::of(change.object().as_ref()));
-        going(&ranges, &waker);
+        queue.add(Key::of(change.object().as_ref()));
+        enqueue_terminating(&ranges, &queue);
     });
-    let (ranges, waker) = (setup.caches.service_cidrs.clone(), work.clone());
+    let (ranges, queue) = (setup.caches.service_cidrs.clone(), work.clone());
     setup.informers.ip_addresses.on_change(move |change| {
         if matches!(change, Change::Deleted(..)) {
-            going(&ranges, &waker);
+            enqueue_terminating(&ranges, &queue);
         }
     });
     let controller = ServiceCidrController {

@@ -38,26 +38,26 @@ struct StatefulSetController {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("statefulset");
-    work.on_self(&mut setup.informers.stateful_sets);
-    work.on_owned::<StatefulSet, Pod>(&mut setup.informers.pods);
-    work.on_owned::<StatefulSet, ControllerRevision>(&mut setup.informers.controller_revisions);
+    work.enqueue_on_change(&mut setup.informers.stateful_sets);
+    work.enqueue_owner::<StatefulSet, Pod>(&mut setup.informers.pods);
+    work.enqueue_owner::<StatefulSet, ControllerRevision>(&mut setup.informers.controller_revisions);
     let selects = |set: &StatefulSet, labels: Option<&Labels>| selector::matches(&set.spec.selector, labels);
-    work.on_orphan(&mut setup.informers.pods, adopters(&setup.caches.stateful_sets, selects));
-    let (sets, waker) = (setup.caches.stateful_sets.clone(), work.clone());
+    work.enqueue_adopters(&mut setup.informers.pods, adopters(&setup.caches.stateful_sets, selects));
+    let (sets, queue) = (setup.caches.stateful_sets.clone(), work.clone());
     setup.informers.claims.on_change(move |change| {
-        // TEMPLATE-SET-ORDINAL, where the first two may have dashes of their own.
+        // A PVC is named TEMPLATE-SET-ORDINAL. Both names may contain dashes, so try every split.
         let (claim, named) = (change.object(), change.object().name().rsplit_once('-').unwrap_or_default().0);
         let keys = named.match_indices('-').map(|(at, _)| Key::new(claim.namespace(), &named[at + 1..]));
-        keys.filter(|key| sets.get(key).is_some()).for_each(|key| waker.add(key));
+        keys.filter(|key| sets.get(key).is_some()).for_each(|key| queue.add(key));
     });
-    let (sets, waker) = (setup.caches.stateful_sets.clone(), work.clone());
+    let (sets, queue) = (setup.caches.stateful_sets.clone(), work.clone());
     setup.informers.storage_classes.on_change(move |change| {
         if change.object().allow_volume_expansion == Some(true) {
-            waker.add_each(&sets.list());
+            queue.add_each(&sets.list());
         }
     });
     let honors_max_unavailable = setup.flags.feature_gates.is_on(crate::flags::MAX_UNAVAILABLE);
-    let incoming = Index::follow(&mut setup.informers.volumes, |volume| {
+    let incoming = Index::new(&mut setup.informers.volumes, |volume| {
         local_volumes::moves::reserved_name(volume).map(|(namespace, name)| Key::new(namespace, name).to_string())
     });
     let controller = StatefulSetController {
@@ -105,7 +105,8 @@ impl Controller for StatefulSetController {
         plan
     }
 
-    /// A new owner can get a PVC deleted, so it must not follow from an outdated replica count or retention policy.
+    /// Changing a PVC's owner can cause its deletion, so first check that the cached replica count and retention policy
+    /// are current.
     fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let set = self.unconfirmed.lock().remove(key)?;
         Some(Box::pin(has_current_spec(client.clone(), set)))

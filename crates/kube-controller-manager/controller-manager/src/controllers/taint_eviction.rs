@@ -12,7 +12,7 @@ use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("noexec_taint_node");
-    let waker = work.clone();
+    let queue = work.clone();
     setup.informers.nodes.on_change(move |change| {
         let matters = match change {
             Change::Added(node) => has_no_execute_taint(node),
@@ -20,14 +20,14 @@ pub fn build(setup: &mut Setup) -> Built {
             Change::Deleted(_) => true,
         };
         if matters {
-            waker.add(Key::of(change.object().as_ref()));
+            queue.add(Key::of(change.object().as_ref()));
         }
     });
-    let (nodes, waker) = (setup.caches.nodes.clone(), work.clone());
+    let (nodes, queue) = (setup.caches.nodes.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let key = Key::new("", pods::node_name(change.object()));
         if nodes.get(&key).is_some_and(|node| has_no_execute_taint(&node)) {
-            waker.add(key);
+            queue.add(key);
         }
     });
     let (nodes, pods_by_node) = (setup.caches.nodes.clone(), setup.indexes.pods_by_node.clone());

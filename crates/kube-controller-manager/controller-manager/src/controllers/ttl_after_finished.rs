@@ -6,7 +6,7 @@ use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ttl_jobs_to_delete");
-    work.on_self_if(&mut setup.informers.jobs, |job| {
+    work.enqueue_if(&mut setup.informers.jobs, |job| {
         job.spec.as_ref().is_some_and(|spec| spec.ttl_seconds_after_finished.is_some())
     });
     let (jobs, workers) = (setup.caches.jobs.clone(), setup.flags.concurrent_ttl_after_finished_syncs);

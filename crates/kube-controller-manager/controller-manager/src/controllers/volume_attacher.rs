@@ -10,7 +10,7 @@ use client::Key;
 use client::kube::api::ListParams;
 use client::kube::{Api, Client};
 use controllers::meta::Meta;
-use controllers::volume::attach::{self, AtNode, Cluster, Observed, Unneeded, unique_name, volumes_of};
+use controllers::volume::attach::{self, Cluster, DetachState, NodeAttachments, Observed, unique_name, volumes_of};
 use controllers::volume::metrics;
 use controllers::{Failure, Plan, pods};
 use futures::future::BoxFuture;
@@ -22,13 +22,13 @@ use parking_lot::Mutex;
 use super::volume_binder::claim_key;
 use super::{Built, Setup, built};
 use crate::index::Index;
-use crate::informers::{Caches, Feed, Object};
-use crate::work::{Controller, Work};
+use crate::informers::{Caches, Object, Source};
+use crate::work::{Controller, WorkQueue};
 
-const NODES: &str = "nodes";
-const VOLUMES: &str = "volumes";
+const NODE_KEYS: &str = "nodes";
+const VOLUME_KEYS: &str = "volumes";
 /// How often to check an attachment whose PV is gone. Its deletion queues no volume.
-const STRAY_INTERVAL: Duration = Duration::from_secs(5);
+const ORPHAN_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 struct VolumeState {
@@ -43,68 +43,68 @@ struct VolumeState {
     /// Pods and attachments by the unique names of their inline volumes.
     inline_users: Index<Pod>,
     by_inline: Index<VolumeAttachment>,
-    work: Work,
+    work: WorkQueue,
 }
 
 /// The VolumeAttachments that a plan detaches by force, and the pods that it was based on.
-type Forced = (Vec<String>, Vec<Arc<Pod>>);
+type ForcedDetaches = (Vec<String>, Vec<Arc<Pod>>);
 
 struct AttachDetachController {
-    known: VolumeState,
+    state: VolumeState,
     may_force: bool,
-    unneeded: Mutex<HashMap<Key, Unneeded>>,
-    forced: Mutex<HashMap<Key, Forced>>,
+    unneeded: Mutex<HashMap<Key, DetachState>>,
+    forced: Mutex<HashMap<Key, ForcedDetaches>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let (work, feeds) = (setup.work("attachdetach"), &mut *setup.informers);
-    let known = VolumeState {
+    let (work, sources) = (setup.work("attachdetach"), &mut *setup.informers);
+    let state = VolumeState {
         caches: setup.caches.clone(),
-        pods_by_node: Index::follow(&mut feeds.pods, |pod| {
+        pods_by_node: Index::new(&mut sources.pods, |pod| {
             may_attach(pod).then(|| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty())
         }),
         pods_by_claim: setup.indexes.pods_by_claim.clone(),
-        by_node: Index::follow(&mut feeds.attachments, |of| Some(of.spec.node_name.clone())),
-        by_volume: Index::follow(&mut feeds.attachments, |of| of.spec.source.persistent_volume_name.clone()),
-        by_unique_name: Index::follow(&mut feeds.volumes, unique_name),
-        inline_users: Index::follow(&mut feeds.pods, inline_names),
-        by_inline: Index::follow(&mut feeds.attachments, inline_name),
+        by_node: Index::new(&mut sources.attachments, |of| Some(of.spec.node_name.clone())),
+        by_volume: Index::new(&mut sources.attachments, |of| of.spec.source.persistent_volume_name.clone()),
+        by_unique_name: Index::new(&mut sources.volumes, unique_name),
+        inline_users: Index::new(&mut sources.pods, inline_names),
+        by_inline: Index::new(&mut sources.attachments, inline_name),
         work: work.clone(),
     };
     let named = |name: &str| vec![name.to_owned()];
-    known.follow(&mut feeds.pods, |known, pod| {
+    state.on_volume_change(&mut sources.pods, |state, pod| {
         // Queue the node directly, because the pod's PVC or PV may already be gone.
-        if may_attach(pod) && known.by_node.count(pods::node_name(pod)) > 0 {
-            known.work.add(Key::new(NODES, pods::node_name(pod)));
+        if may_attach(pod) && state.by_node.count(pods::node_name(pod)) > 0 {
+            state.work.add(Key::new(NODE_KEYS, pods::node_name(pod)));
         }
-        known.wake(inline_names(pod));
-        volumes_of(pod, known)
+        state.enqueue_volumes(inline_names(pod));
+        volumes_of(pod, state)
     });
-    known.follow(&mut feeds.claims, move |_, claim| named(volume_name(claim)));
-    known.follow(&mut feeds.volumes, move |_, volume| named(volume.name()));
-    known.follow(&mut feeds.drivers, |known, _| {
-        known.wake(known.inline_users.names());
-        known.caches.volumes.list().iter().map(|of| of.name().to_owned()).collect()
+    state.on_volume_change(&mut sources.claims, move |_, claim| named(volume_name(claim)));
+    state.on_volume_change(&mut sources.volumes, move |_, volume| named(volume.name()));
+    state.on_volume_change(&mut sources.drivers, |state, _| {
+        state.enqueue_volumes(state.inline_users.names());
+        state.caches.volumes.list().iter().map(|of| of.name().to_owned()).collect()
     });
-    known.follow(&mut feeds.attachments, |known, of| {
-        known.work.add(Key::new(NODES, &of.spec.node_name));
-        known.wake(inline_name(of));
+    state.on_volume_change(&mut sources.attachments, |state, of| {
+        state.work.add(Key::new(NODE_KEYS, &of.spec.node_name));
+        state.enqueue_volumes(inline_name(of));
         Vec::from_iter(of.spec.source.persistent_volume_name.clone())
     });
-    known.follow(&mut feeds.nodes, |known, node| {
-        known.work.add(Key::new(NODES, node.name()));
-        let pods = known.pods_on(node.name());
-        known.wake(pods.iter().flat_map(|pod| inline_names(pod)));
-        pods.iter().flat_map(|pod| volumes_of(pod, known)).collect()
+    state.on_volume_change(&mut sources.nodes, |state, node| {
+        state.work.add(Key::new(NODE_KEYS, node.name()));
+        let pods = state.pods_on(node.name());
+        state.enqueue_volumes(pods.iter().flat_map(|pod| inline_names(pod)));
+        pods.iter().flat_map(|pod| volumes_of(pod, state)).collect()
     });
-    setup.samples.time(&mut feeds.attachments, metrics::attaching, |now| now.is_some());
-    setup.samples.time(&mut feeds.attachments, metrics::detaching, |now| now.is_none());
-    setup.samples.follow(&mut feeds.attachments, metrics::failures);
+    setup.samples.time_operation(&mut sources.attachments, metrics::attaching, |now| now.is_some());
+    setup.samples.time_operation(&mut sources.attachments, metrics::detaching, |now| now.is_none());
+    setup.samples.record_on_change(&mut sources.attachments, metrics::failures);
     built(
         work,
         4,
         AttachDetachController {
-            known,
+            state,
             may_force: !setup.flags.disable_force_detach_on_timeout,
             unneeded: Mutex::default(),
             forced: Mutex::default(),
@@ -126,29 +126,29 @@ fn inline_name(of: &VolumeAttachment) -> Option<String> {
 
 impl VolumeState {
     /// Queues volumes by their unique names, and the nodes to which they are attached as inline volumes.
-    fn wake(&self, names: impl IntoIterator<Item = String>) {
+    fn enqueue_volumes(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
-            self.work.add(Key::new(VOLUMES, &name));
-            self.by_inline.get(&name).iter().for_each(|of| self.work.add(Key::new(NODES, &of.spec.node_name)));
+            self.work.add(Key::new(VOLUME_KEYS, &name));
+            self.by_inline.get(&name).iter().for_each(|of| self.work.add(Key::new(NODE_KEYS, &of.spec.node_name)));
         }
     }
 
     /// On each change, queues the PVs that `volumes` returns and the nodes to which they are attached.
-    fn follow<K: Object>(
+    fn on_volume_change<K: Object>(
         &self,
-        feed: &mut Feed<K>,
+        source: &mut Source<K>,
         volumes: impl Fn(&VolumeState, &K) -> Vec<String> + Send + Sync + 'static,
     ) {
-        let known = self.clone();
-        feed.on_change(move |change| {
-            for volume in volumes(&known, change.object()).iter().filter(|name| !name.is_empty()) {
-                let name = known.volume(volume).and_then(|volume| unique_name(&volume));
-                known.wake(name.clone());
+        let state = self.clone();
+        source.on_change(move |change| {
+            for volume in volumes(&state, change.object()).iter().filter(|name| !name.is_empty()) {
+                let name = state.volume(volume).and_then(|volume| unique_name(&volume));
+                state.enqueue_volumes(name.clone());
                 let by_unique_name =
-                    name.iter().flat_map(|name| known.by_unique_name.get(name)).filter(|twin| twin.name() != volume);
+                    name.iter().flat_map(|name| state.by_unique_name.get(name)).filter(|pv| pv.name() != volume);
                 let attached =
-                    by_unique_name.flat_map(|twin| known.by_volume.get(twin.name())).chain(known.by_volume.get(volume));
-                attached.for_each(|of| known.work.add(Key::new(NODES, &of.spec.node_name)));
+                    by_unique_name.flat_map(|pv| state.by_volume.get(pv.name())).chain(state.by_volume.get(volume));
+                attached.for_each(|of| state.work.add(Key::new(NODE_KEYS, &of.spec.node_name)));
             }
         });
     }
@@ -178,13 +178,17 @@ impl Cluster for VolumeState {
 
 impl Controller for AttachDetachController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        if &*key.namespace == VOLUMES {
-            return self.volume(&key.name, now);
+        if &*key.namespace == VOLUME_KEYS {
+            return self.plan_volume(&key.name, now);
         }
         let mut unneeded = self.unneeded.lock().remove(key).unwrap_or_default();
-        let at = AtNode { name: &key.name, attachments: &self.known.by_node.get(&key.name), may_force: self.may_force };
-        let pods = self.known.pods_on(&key.name);
-        let plan = attach::node(&at, &self.known, &mut unneeded, now);
+        let at = NodeAttachments {
+            name: &key.name,
+            attachments: &self.state.by_node.get(&key.name),
+            may_force: self.may_force,
+        };
+        let pods = self.state.pods_on(&key.name);
+        let plan = attach::node(&at, &self.state, &mut unneeded, now);
         if !unneeded.forced().is_empty() {
             self.forced.lock().insert(key.clone(), (unneeded.forced().to_vec(), pods));
         }
@@ -216,36 +220,36 @@ async fn has_no_other_pods(client: Client, node: &str, known: &[Arc<Pod>]) -> bo
 }
 
 impl AttachDetachController {
-    fn volume(&self, name: &str, now: Timestamp) -> Plan {
-        let known = &self.known;
-        let by_unique_name = known.by_unique_name.get(name);
-        let (mut users, mut attachments) = (known.inline_users.get(name), known.by_inline.get(name));
+    fn plan_volume(&self, name: &str, now: Timestamp) -> Plan {
+        let state = &self.state;
+        let by_unique_name = state.by_unique_name.get(name);
+        let (mut users, mut attachments) = (state.inline_users.get(name), state.by_inline.get(name));
         users.retain(|pod| !pods::node_name(pod).is_empty());
         let inline =
             || attach::inline_volumes(users.first()?).find(|volume| unique_name(volume).as_deref() == Some(name));
         let Some(volume) = by_unique_name.first().cloned().or_else(inline) else {
             return Plan::default();
         };
-        for twin in &by_unique_name {
-            let claim = claim_key(twin).unwrap_or_default().to_string();
-            let uses = |pod: &Arc<Pod>| volumes_of(pod, known).iter().any(|used| used == twin.name());
+        for pv in &by_unique_name {
+            let claim = claim_key(pv).unwrap_or_default().to_string();
+            let uses = |pod: &Arc<Pod>| volumes_of(pod, state).iter().any(|used| used == pv.name());
             users.extend(
-                known.pods_by_claim.get(&claim).into_iter().filter(|pod| !pods::node_name(pod).is_empty() && uses(pod)),
+                state.pods_by_claim.get(&claim).into_iter().filter(|pod| !pods::node_name(pod).is_empty() && uses(pod)),
             );
-            attachments.extend(known.by_volume.get(twin.name()));
+            attachments.extend(state.by_volume.get(pv.name()));
         }
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
         let observed = Observed { volume: &volume, attachments: &attachments, users: &users };
-        let mut plan = attach::volume(&observed, known);
+        let mut plan = attach::volume(&observed, state);
         if !plan.ops.is_empty() {
             // The disk may still be attached through a PV that has been deleted or replaced.
-            let names = known.by_node.names().into_iter().filter_map(|node| attach::attachment_on(name, &node));
-            let strays = names.filter(|name| attachments.iter().all(|of| of.name() != name));
-            let mut all = Vec::from_iter(strays.filter_map(|name| known.caches.attachments.get(&Key::new("", &name))));
+            let names = state.by_node.names().into_iter().filter_map(|node| attach::attachment_on(name, &node));
+            let orphans = names.filter(|name| attachments.iter().all(|of| of.name() != name));
+            let mut all = Vec::from_iter(orphans.filter_map(|name| state.caches.attachments.get(&Key::new("", &name))));
             if !all.is_empty() {
                 all.extend_from_slice(&attachments);
-                plan = attach::volume(&Observed { attachments: &all, ..observed }, known);
-                plan.requeue(STRAY_INTERVAL);
+                plan = attach::volume(&Observed { attachments: &all, ..observed }, state);
+                plan.requeue(ORPHAN_RECHECK_INTERVAL);
             }
         }
         attach::report_timeouts(&observed, now, &mut plan);
@@ -263,10 +267,10 @@ mod tests {
     async fn a_forced_detach_waits_for_a_pod_that_is_not_cached() {
         let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
         let pod = |uid: &str| json!({"metadata": {"name": "db-0", "uid": uid}, "spec": {"containers": [], "volumes": volumes}});
-        let known = [Arc::new(serde_json::from_value(pod("old")).expect("a pod"))];
+        let state = [Arc::new(serde_json::from_value(pod("old")).expect("a pod"))];
         for (code, live, expected) in [(200, "old", true), (200, "new", false), (500, "old", false)] {
             let (executor, _asked) = crate::testing::executor(code, json!({"metadata": {}, "items": [pod(live)]}));
-            assert_eq!(has_no_other_pods(executor.client().clone(), "a", &known).await, expected, "{code} {live}");
+            assert_eq!(has_no_other_pods(executor.client().clone(), "a", &state).await, expected, "{code} {live}");
         }
     }
 }

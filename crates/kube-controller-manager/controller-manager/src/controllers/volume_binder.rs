@@ -21,8 +21,8 @@ use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::Controller;
 
-/// How long after a pod's creation its PVCs are synced, to report that they wait for it to be scheduled.
-const TO_SCHEDULE: Duration = Duration::from_secs(15);
+/// How long after a pod's creation its PVCs are synced, to emit their WaitForPodScheduled Events.
+const EVENT_DELAY: Duration = Duration::from_secs(15);
 
 struct PersistentVolumeController {
     caches: Caches,
@@ -38,37 +38,37 @@ pub fn claim_key(volume: &PersistentVolume) -> Option<Key> {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let (work, feeds) = (setup.work("claims"), &mut *setup.informers);
-    let volumes = Index::follow(&mut feeds.volumes, |volume| [claim_key(volume).unwrap_or_default().to_string()]);
-    let unbound = Index::follow(&mut feeds.claims, |claim| (!volumes::is_bound(claim)).then(String::new));
-    let naming = Index::follow(&mut feeds.claims, |claim| [volumes::volume_name(claim).to_owned()]);
-    work.on_self(&mut feeds.claims);
-    work.on_self(&mut feeds.volumes);
-    let (waker, promised) = (work.clone(), volumes.clone());
-    feeds.claims.on_change(move |change| waker.add_each(&promised.get(&Key::of(&**change.object()).to_string())));
-    let (waker, waiting) = (work.clone(), unbound.clone());
-    feeds.volumes.on_change(move |change| {
-        waker.add_each(&naming.get(change.object().name()));
+    let (work, sources) = (setup.work("claims"), &mut *setup.informers);
+    let volumes = Index::new(&mut sources.volumes, |volume| [claim_key(volume).unwrap_or_default().to_string()]);
+    let unbound = Index::new(&mut sources.claims, |claim| (!volumes::is_bound(claim)).then(String::new));
+    let by_volume_name = Index::new(&mut sources.claims, |claim| [volumes::volume_name(claim).to_owned()]);
+    work.enqueue_on_change(&mut sources.claims);
+    work.enqueue_on_change(&mut sources.volumes);
+    let (queue, by_claim) = (work.clone(), volumes.clone());
+    sources.claims.on_change(move |change| queue.add_each(&by_claim.get(&Key::of(&**change.object()).to_string())));
+    let (queue, waiting) = (work.clone(), unbound.clone());
+    sources.volumes.on_change(move |change| {
+        queue.add_each(&by_volume_name.get(change.object().name()));
         match claim_key(change.object()) {
-            Some(key) => waker.add(key),
-            None => waker.add_each(&waiting.get("")),
+            Some(key) => queue.add(key),
+            None => queue.add_each(&waiting.get("")),
         }
     });
-    let pinned = Index::follow(&mut feeds.volumes, |volume| local_volumes::node_name(volume).map(str::to_owned));
-    let waker = work.clone();
-    feeds.nodes.on_change(move |change| waker.add_each(&pinned.get(change.object().name())));
-    let waker = work.clone();
-    feeds.storage_classes.on_change(move |_| waker.add_each(&unbound.get("")));
-    let waker = work.clone();
-    feeds.pods.on_change(move |change| {
+    let by_node = Index::new(&mut sources.volumes, |volume| local_volumes::node_name(volume).map(str::to_owned));
+    let queue = work.clone();
+    sources.nodes.on_change(move |change| queue.add_each(&by_node.get(change.object().name())));
+    let queue = work.clone();
+    sources.storage_classes.on_change(move |_| queue.add_each(&unbound.get("")));
+    let queue = work.clone();
+    sources.pods.on_change(move |change| {
         if let Change::Added(pod) = change {
-            protection::claims(pod).for_each(|name| waker.add_after(Key::new(pod.namespace(), &name), TO_SCHEDULE));
+            protection::claims(pod).for_each(|name| queue.add_after(Key::new(pod.namespace(), &name), EVENT_DELAY));
         }
     });
-    setup
-        .samples
-        .time(&mut setup.informers.claims, metrics::provisioning, |now| now.is_some_and(api::volumes::is_bound));
-    setup.samples.time(&mut setup.informers.volumes, metrics::deleting, |now| now.is_none());
+    setup.samples.time_operation(&mut setup.informers.claims, metrics::provisioning, |now| {
+        now.is_some_and(api::volumes::is_bound)
+    });
+    setup.samples.time_operation(&mut setup.informers.volumes, metrics::deleting, |now| now.is_none());
     built(
         work,
         1,
@@ -89,14 +89,15 @@ impl Controller for PersistentVolumeController {
             let claim = claim_key(&volume).and_then(|key| claims.get(&key));
             let node = local_volumes::node_name(&volume).and_then(|name| nodes.get(&Key::new("", name)));
             let (claim, node) = (claim.as_deref(), node.as_deref());
-            let usual = host_path::reclaim(&volume, claim).unwrap_or_else(|| local_reclaim::plan(&volume, claim, node));
+            let reclaim =
+                host_path::reclaim(&volume, claim).unwrap_or_else(|| local_reclaim::plan(&volume, claim, node));
             let observed = moves::Observed {
                 claim,
                 node,
                 volume: &|name| volumes.get(&Key::new("", name)),
                 users: &|| claim_key(&volume).map(|key| self.pods_by_claim.get(&key.to_string())).unwrap_or_default(),
             };
-            return usual.ops.is_empty().then(|| moves::plan(&volume, &observed, now)).flatten().unwrap_or(usual);
+            return reclaim.ops.is_empty().then(|| moves::plan(&volume, &observed, now)).flatten().unwrap_or(reclaim);
         }
         let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));

@@ -8,7 +8,7 @@ use super::{Built, Setup, from_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("volume_expand");
-    work.on_self(&mut setup.informers.claims);
+    work.enqueue_on_change(&mut setup.informers.claims);
     let (pvcs, pvs) = (setup.caches.claims.clone(), setup.caches.volumes.clone());
     from_fn(work, 2, move |key, _now| {
         let claim = pvcs.get(key).filter(|claim| volumes::is_bound(claim))?;

@@ -70,29 +70,29 @@ async fn a_failure_ends_the_plan() {
 }
 
 #[tokio::test]
-async fn a_stale_status_may_not_hold_up_the_rest() {
-    let sent_after = async |or_stale: fn(Op) -> Op| {
+async fn a_tolerated_conflict_does_not_stop_the_plan() {
+    let sent_after = async |tolerate_conflict: fn(Op) -> Op| {
         let (executor, log) = executor(1, 409);
         let mut plan = creates(1);
-        plan.ops = plan.ops.into_iter().map(or_stale).collect();
+        plan.ops = plan.ops.into_iter().map(tolerate_conflict).collect();
         let target = Target { kind: controllers::Kind::of::<Pod>(), namespace: Some("ns".into()), name: "x".into() };
         plan.push(Op::patch(target, controllers::plan::PatchType::Merge, json!({})));
         let done = executor.execute(&plan).await;
         assert!(matches!(done.error, Some(Error::Conflict { .. })), "it is planned again");
         log.lock().len()
     };
-    assert_eq!(sent_after(Op::or_stale).await, 2);
+    assert_eq!(sent_after(Op::tolerate_conflict).await, 2);
     assert_eq!(sent_after(|op| op).await, 1);
 }
 
 #[tokio::test]
-async fn what_exists_already_may_be_good_enough() {
+async fn a_create_can_tolerate_an_existing_object() {
     let (executor, _) = executor(1, 409);
     assert!(matches!(executor.execute(&creates(1)).await.error, Some(Error::Conflict { .. })));
 }
 
 #[test]
-fn guards_look_at_what_is_there() {
+fn guards_check_the_live_object() {
     let target = Target { kind: controllers::Kind::of::<Pod>(), namespace: None, name: "p".into() };
     let alive = |uid: &str| Guard::Alive { target: target.clone(), uid: uid.to_owned() };
     let absent = |uid: &str| Guard::Absent { target: target.clone(), uid: uid.to_owned() };
@@ -121,7 +121,7 @@ async fn a_refused_independent_write_skips_only_its_object_and_dependents() {
         patch("b").after([target("d")]),
         patch("c").after([target("a")]),
     ];
-    assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_independent()).await.error.is_some());
+    assert!(executor.execute(&Plan { ops, ..Plan::default() }.all_independent()).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
 }
 
@@ -150,12 +150,12 @@ async fn all_plans_together_have_a_bound_and_each_namespace_a_few_writes_of_its_
     let (executor, plan) = (Executor { client: Client::new(silent, "default"), ..executor(0, 403).0 }, creates(1));
     let mut hanging = Box::pin(futures::future::join_all((0..2 * SHARED_WRITES).map(|_| executor.execute(&plan))));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, &mut hanging).await.is_err());
-    assert_eq!(*sent.lock(), SHARED_WRITES + OWN_WRITES);
+    assert_eq!(*sent.lock(), SHARED_WRITES + NAMESPACE_WRITES);
     let mut elsewhere = creates(1);
     elsewhere.ops[0].target.namespace = Some("other".into());
     let others = futures::future::join_all((0..SHARED_WRITES).map(|_| executor.execute(&elsewhere)));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, others).await.is_err());
-    assert_eq!(*sent.lock(), SHARED_WRITES + 2 * OWN_WRITES);
+    assert_eq!(*sent.lock(), SHARED_WRITES + 2 * NAMESPACE_WRITES);
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ async fn only_a_404_that_names_the_object_says_that_it_is_gone() {
 }
 
 #[tokio::test]
-async fn no_pod_is_made_beside_a_refused_claim() {
+async fn no_pod_is_created_if_its_pvc_is_rejected() {
     let (executor, log) = executor(2, 403);
     let claim = Op::create(&PersistentVolumeClaim::default());
     let ops = vec![claim.clone(), claim, Op::create(&Pod::default())];
@@ -183,7 +183,7 @@ async fn no_pod_is_made_beside_a_refused_claim() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_there_already_is_not_announced() {
+async fn an_existing_object_gets_no_creation_event() {
     let sent = Arc::new(Mutex::new(0));
     let count = sent.clone();
     let taken = tower::service_fn(move |_: http::Request<Body>| {
@@ -194,7 +194,7 @@ async fn what_was_there_already_is_not_announced() {
     });
     let (client, pod) = (Client::new(taken, "default"), Pod::default());
     let executor = Executor::new(client.clone(), client.clone(), Recorder::new(client, "test", None));
-    let op = Op::create(&pod).or_exists().on_success(warning(&reference(&pod), "Made", "made"));
+    let op = Op::create(&pod).tolerate_exists().on_success(warning(&reference(&pod), "Made", "made"));
     assert!(executor.apply(&op).await.is_ok());
     tokio::time::sleep(REQUEST_TIMEOUT).await;
     assert_eq!(*sent.lock(), 1);
@@ -204,7 +204,7 @@ async fn what_was_there_already_is_not_announced() {
 async fn a_plan_may_go_on_after_a_denial_and_yet_end_with_a_conflict() {
     for (code, sent) in [(403, 2), (422, 2), (409, 1), (429, 1)] {
         let (executor, log) = executor(1, code);
-        let ops = vec![Op::create(&PersistentVolumeClaim::default()).or_denied(), Op::create(&Pod::default())];
+        let ops = vec![Op::create(&PersistentVolumeClaim::default()).tolerate_denial(), Op::create(&Pod::default())];
         assert!(executor.execute(&Plan { ops, ..Plan::default() }).await.error.is_some());
         assert_eq!(log.lock().len(), sent, "{code}");
     }
@@ -214,7 +214,9 @@ async fn a_plan_may_go_on_after_a_denial_and_yet_end_with_a_conflict() {
 fn a_refusal_is_classified_by_code_and_causes_and_not_by_message() {
     let judged = |status: Value| {
         let status: kube::core::Status = serde_json::from_value(status).expect("a Status");
-        let Err(error) = refused(&Op::create(&Pod::default()), String::new(), &status) else { panic!("it is refused") };
+        let Err(error) = classify_rejection(&Op::create(&Pod::default()), String::new(), &status) else {
+            panic!("it is refused")
+        };
         (error.is_denial(), error.is_permanent())
     };
     assert_eq!(judged(json!({"code": 500})), (true, false));
@@ -225,7 +227,7 @@ fn a_refusal_is_classified_by_code_and_causes_and_not_by_message() {
 }
 
 #[tokio::test]
-async fn a_failure_ends_only_its_own_strand() {
+async fn a_failure_stops_only_its_own_sequence() {
     let ((executor, log), mut plan) = (executor(1, 403), creates(3));
     plan.push(Op { sequence: 1, ..Op::update(&Pod::default()) });
     assert!(executor.execute(&plan).await.error.is_some());

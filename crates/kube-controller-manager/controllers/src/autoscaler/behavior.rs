@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior};
 
-const DOWN_WINDOW: i32 = 300;
+const DEFAULT_SCALE_DOWN_WINDOW_SECONDS: i32 = 300;
 
 /// The recent recommendations and scale events of one HPA.
 #[derive(Clone, Debug, Default)]
@@ -15,14 +15,14 @@ pub struct ScaleHistory {
     down_window: Option<i32>,
 }
 
-const LONGEST: SignedDuration = SignedDuration::from_hours(1);
+const MAX_HISTORY_AGE: SignedDuration = SignedDuration::from_hours(1);
 
 fn policy(kind: &str, value: i32) -> HPAScalingPolicy {
     HPAScalingPolicy { period_seconds: 15, type_: kind.to_owned(), value }
 }
 
 /// Fills in the default stabilization window and policies.
-fn rules(given: Option<&HPAScalingRules>, up: bool, window: i32) -> HPAScalingRules {
+fn rules_with_defaults(given: Option<&HPAScalingRules>, up: bool, window: i32) -> HPAScalingRules {
     let mut rules = given.cloned().unwrap_or_default();
     rules.stabilization_window_seconds.get_or_insert(window);
     if rules.policies.as_ref().is_none_or(Vec::is_empty) {
@@ -35,7 +35,7 @@ fn rules(given: Option<&HPAScalingRules>, up: bool, window: i32) -> HPAScalingRu
     rules
 }
 
-fn since(now: Timestamp, seconds: i32) -> Timestamp {
+fn seconds_before(now: Timestamp, seconds: i32) -> Timestamp {
     now - SignedDuration::from_secs(seconds.into())
 }
 
@@ -52,21 +52,22 @@ impl ScaleHistory {
         wanted: i32,
         now: Timestamp,
     ) -> (i32, i32) {
-        let up = rules(behavior.and_then(|behavior| behavior.scale_up.as_ref()), true, 0);
-        let down = rules(
+        let up = rules_with_defaults(behavior.and_then(|behavior| behavior.scale_up.as_ref()), true, 0);
+        let down = rules_with_defaults(
             behavior.and_then(|behavior| behavior.scale_down.as_ref()),
             false,
-            self.down_window.unwrap_or(DOWN_WINDOW),
+            self.down_window.unwrap_or(DEFAULT_SCALE_DOWN_WINDOW_SECONDS),
         );
-        // Recommendations from before the controller started are unknown, so the current count stands in for them.
+        // Recommendations from before the controller started are unknown, so the current count is used instead.
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
         }
-        let oldest = since(now, self.down_window.unwrap_or(DOWN_WINDOW)).min(now - LONGEST);
+        let oldest = seconds_before(now, self.down_window.unwrap_or(DEFAULT_SCALE_DOWN_WINDOW_SECONDS))
+            .min(now - MAX_HISTORY_AGE);
         self.recommended.retain(|(at, _)| *at > oldest);
-        self.changes.retain(|(at, _)| *at > now - LONGEST);
+        self.changes.retain(|(at, _)| *at > now - MAX_HISTORY_AGE);
         let within = |rules: &HPAScalingRules| {
-            let from = since(now, rules.stabilization_window_seconds.unwrap_or_default());
+            let from = seconds_before(now, rules.stabilization_window_seconds.unwrap_or_default());
             self.recommended.iter().filter(move |(at, _)| *at > from).map(|(_, replicas)| *replicas)
         };
         let least = within(&up).chain([wanted]).min().unwrap_or(wanted);
@@ -78,8 +79,8 @@ impl ScaleHistory {
             recommended if recommended > current && behavior.is_none() => {
                 recommended.min(current.saturating_mul(2).max(4))
             }
-            recommended if recommended > current => recommended.min(self.bound(&up, current, true, now)),
-            recommended => recommended.max(self.bound(&down, current, false, now)),
+            recommended if recommended > current => recommended.min(self.policy_limit(&up, current, true, now)),
+            recommended => recommended.max(self.policy_limit(&down, current, false, now)),
         };
         (bounded, recommended)
     }
@@ -89,9 +90,9 @@ impl ScaleHistory {
     }
 
     /// Returns the highest replica count that the policies allow if `up`, and otherwise the lowest.
-    fn bound(&self, rules: &HPAScalingRules, current: i32, up: bool, now: Timestamp) -> i32 {
+    fn policy_limit(&self, rules: &HPAScalingRules, current: i32, up: bool, now: Timestamp) -> i32 {
         let limit = |policy: &HPAScalingPolicy| {
-            let from = since(now, policy.period_seconds);
+            let from = seconds_before(now, policy.period_seconds);
             let changed: i32 = self.changes.iter().filter(|(at, _)| *at > from).map(|(_, change)| *change).sum();
             let start = current - changed;
             let share = f64::from(start) * f64::from(policy.value) / 100.0;
@@ -118,7 +119,7 @@ mod tests {
     use crate::testing::{at, object};
 
     #[test]
-    fn up_at_once_and_down_after_a_while() {
+    fn scale_up_is_immediate_and_scale_down_is_stabilized() {
         let mut history = ScaleHistory::default();
         assert_eq!(history.apply_behavior(None, 10, 12, at(0)), (12, 12));
         assert_eq!(history.apply_behavior(None, 12, 3, at(60)), (12, 12));
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_behaviour_the_highest_of_late_is_restored() {
+    fn without_a_behavior_the_highest_recent_recommendation_applies() {
         let mut history = ScaleHistory::default();
         history.apply_behavior(None, 8, 8, at(0));
         assert_eq!(history.apply_behavior(None, 5, 3, at(15)), (8, 8));
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_window_may_be_longer_than_any_of_a_behaviour() {
+    fn the_default_window_may_exceed_the_maximum_of_a_behavior() {
         let mut history = ScaleHistory::new(std::time::Duration::from_secs(7000));
         assert_eq!([0, 6999, 7000].map(|second| history.apply_behavior(None, 8, 1, at(second)).0), [8, 8, 1]);
     }

@@ -27,7 +27,7 @@ impl HpaSync<'_> {
     }
 
     /// Returns whether the target may be scaled to zero now. If not, it sets the condition and asks for another sync.
-    pub(super) fn prepare_zero(&mut self) -> bool {
+    pub(super) fn prepare_scale_to_zero(&mut self) -> bool {
         if !self.features.is_on(Gate::HPAScaleToZero) {
             return true;
         }
@@ -39,12 +39,12 @@ impl HpaSync<'_> {
     }
 
     /// Resets the condition if the target has replicas and keeps some, also after a user scaled it up.
-    pub(super) fn reset_zero(&mut self, rescaled: Option<i32>) {
+    pub(super) fn reset_scaled_to_zero(&mut self, rescaled: Option<i32>) {
         if self.set_conditions.contains(&SCALED_TO_ZERO) || rescaled.unwrap_or(self.observed.scale.wanted) == 0 {
             return;
         }
         if !self.features.is_on(Gate::HPAScaleToZero) {
-            let conditions = self.shown.status.iter_mut().filter_map(|status| status.conditions.as_mut());
+            let conditions = self.updated.status.iter_mut().filter_map(|status| status.conditions.as_mut());
             conditions.for_each(|all| all.retain(|condition| condition.type_ != SCALED_TO_ZERO));
         } else if rescaled.is_some() || is_scaled_to_zero(self.hpa) {
             let message = "the HPA controller did not scale the workload to zero";
@@ -57,7 +57,7 @@ impl HpaSync<'_> {
     /// A condition that is stored without a generation causes no write, because the API server drops the field if its
     /// own gate is off.
     pub(super) fn has_status_changed(&self) -> bool {
-        let mut status = self.shown.status.clone();
+        let mut status = self.updated.status.clone();
         let stored = self.hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let wanted = status.iter_mut().flat_map(|status| status.conditions.iter_mut().flatten());
         for (wanted, stored) in wanted.zip(stored) {

@@ -4,13 +4,13 @@ use std::cmp::Ordering;
 
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
 
-use super::custom::by_type;
+use super::custom::target_by_type;
 use crate::selector::go_string;
 
 pub const NO_PODS: &str = "no pods returned by selector while calculating replica count";
 pub const NO_TARGET: &str = "invalid object metric source: neither a value target nor an average value target was set";
 
-pub fn external(metric: &MetricIdentifier) -> String {
+pub fn external_metric_name(metric: &MetricIdentifier) -> String {
     format!("external metric {}({})", metric.name, go_string(metric.selector.as_ref()))
 }
 
@@ -31,12 +31,12 @@ pub fn fetch_error(metric: &MetricSpec, namespace: &str, why: &str) -> String {
 }
 
 /// Returns the description of a failed metric that follows "first error is:" in the Event.
-pub fn invalid(metric: &MetricSpec, why: &str) -> String {
+pub fn invalid_metric(metric: &MetricSpec, why: &str) -> String {
     let (what, within) = match metric {
         MetricSpec { resource: Some(of), .. } => (format!("{} resource", of.name), None),
         MetricSpec { container_resource: Some(of), .. } => (format!("{} container", of.container), None),
         MetricSpec { object: Some(of), .. } => {
-            let average = by_type(&of.target).and_then(|target| target.average_value);
+            let average = target_by_type(&of.target).and_then(|target| target.average_value);
             ("object".to_owned(), average.map(|_| format!("{} object metric", of.metric.name)))
         }
         MetricSpec { external: Some(of), .. } => match (&of.metric.name, &of.target.average_value) {
@@ -50,7 +50,7 @@ pub fn invalid(metric: &MetricSpec, why: &str) -> String {
 }
 
 /// Reason and message of `AbleToScale`.
-pub fn stabilized(proposed: i32, recommended: i32) -> (&'static str, &'static str) {
+pub fn able_to_scale(proposed: i32, recommended: i32) -> (&'static str, &'static str) {
     match recommended.cmp(&proposed) {
         Ordering::Less => (
             "ScaleUpStabilized",
@@ -65,7 +65,7 @@ pub fn stabilized(proposed: i32, recommended: i32) -> (&'static str, &'static st
 }
 
 /// Reason and message of `ScalingLimited`.
-pub fn limited(recommended: i32, allowed: i32, least: i32, most: i32) -> (&'static str, &'static str) {
+pub fn scaling_limited(recommended: i32, allowed: i32, least: i32, most: i32) -> (&'static str, &'static str) {
     match recommended.cmp(&allowed) {
         Ordering::Greater if allowed == most => {
             ("TooManyReplicas", "the desired replica count is more than the maximum replica count")

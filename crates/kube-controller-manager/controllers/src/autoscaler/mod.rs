@@ -31,7 +31,7 @@ pub use behavior::ScaleHistory;
 pub use custom::{CustomMetrics, Values};
 use replicas::{Reading, Tolerance, WarmUp};
 
-const CANNOT_COMPUTE: &str = "FailedComputeMetricsReplicas";
+const FAILED_COMPUTE_REASON: &str = "FailedComputeMetricsReplicas";
 
 /// The replica counts in the target's `scale` subresource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct Scale {
     pub current: i32,
 }
 
-/// Readings by pod and container.
+/// Resource usage by pod and container name, and then by resource.
 pub type Usage = BTreeMap<(String, String), BTreeMap<String, Reading>>;
 
 pub struct Observed<'a> {
@@ -73,7 +73,7 @@ type Failed = (&'static str, String);
 
 struct Proposal {
     replicas: i32,
-    above: bool,
+    is_above_target: bool,
     name: String,
     status: MetricStatus,
 }
@@ -83,7 +83,7 @@ struct HpaSync<'a> {
     hpa: &'a HorizontalPodAutoscaler,
     spec: &'a HorizontalPodAutoscalerSpec,
     observed: &'a Observed<'a>,
-    shown: HorizontalPodAutoscaler,
+    updated: HorizontalPodAutoscaler,
     plan: Plan,
     now: Timestamp,
     features: Features,
@@ -99,11 +99,11 @@ pub fn plan(
     history: &mut ScaleHistory,
     now: Timestamp,
 ) -> Decision {
-    let mut view = HpaSync::new(features, hpa, observed, now);
+    let mut sync = HpaSync::new(features, hpa, observed, now);
     let message = "the HPA controller was able to get the target's current scale";
-    view.set_condition("AbleToScale", true, "SucceededGetScale", message);
-    let replicas = view.decide(history);
-    view.finish(replicas)
+    sync.set_condition("AbleToScale", true, "SucceededGetScale", message);
+    let replicas = sync.decide(history);
+    sync.finish(replicas)
 }
 
 /// Reports that the target's scale could not be read.
@@ -121,24 +121,24 @@ pub fn scale_unreadable(features: Features, hpa: &HorizontalPodAutoscaler, why: 
         selecting_hpas: &[],
         update_error: None,
     };
-    let mut view = HpaSync::new(features, hpa, &observed, now);
+    let mut sync = HpaSync::new(features, hpa, &observed, now);
     let message = format!("the HPA controller was unable to get the target's current scale: {why}");
-    view.set_condition("AbleToScale", false, "FailedGetScale", &message);
-    view.plan.events.push(warning(&reference(hpa), "FailedGetScale", why.to_owned()));
-    view.write_status();
-    view.plan
+    sync.set_condition("AbleToScale", false, "FailedGetScale", &message);
+    sync.plan.events.push(warning(&reference(hpa), "FailedGetScale", why.to_owned()));
+    sync.write_status();
+    sync.plan
 }
 
 impl<'a> HpaSync<'a> {
     fn new(features: Features, hpa: &'a HorizontalPodAutoscaler, observed: &'a Observed<'a>, now: Timestamp) -> Self {
-        let (spec, shown, plan) = (&hpa.spec, hpa.clone(), Plan::default());
-        Self { hpa, spec, observed, shown, plan, now, features, set_conditions: Vec::new() }
+        let (spec, updated, plan) = (&hpa.spec, hpa.clone(), Plan::default());
+        Self { hpa, spec, observed, updated, plan, now, features, set_conditions: Vec::new() }
     }
 
-    fn set_condition(&mut self, kind: &'static str, holds: bool, reason: &str, message: &str) {
+    fn set_condition(&mut self, kind: &'static str, is_true: bool, reason: &str, message: &str) {
         self.set_conditions.push(kind);
-        let status = if holds { "True" } else { "False" };
-        let conditions = self.shown.status.get_or_insert_default().conditions.get_or_insert_default();
+        let status = if is_true { "True" } else { "False" };
+        let conditions = self.updated.status.get_or_insert_default().conditions.get_or_insert_default();
         let known = conditions.iter().find(|condition| condition.type_ == kind);
         let since = known.filter(|known| known.status == status).and_then(|known| known.last_transition_time.clone());
         let new_condition = HorizontalPodAutoscalerCondition {
@@ -159,7 +159,7 @@ impl<'a> HpaSync<'a> {
     fn decide(&mut self, history: &mut ScaleHistory) -> Option<i32> {
         let current = self.observed.scale.wanted;
         let (least, most) = (self.spec.min_replicas.unwrap_or(1), self.spec.max_replicas);
-        self.shown.status.get_or_insert_default().current_metrics = None;
+        self.updated.status.get_or_insert_default().current_metrics = None;
         if current == 0 && self.is_paused(least) {
             let message = "scaling is disabled since the replica count of the target is zero";
             self.set_condition("ScalingActive", false, "ScalingDisabled", message);
@@ -171,13 +171,13 @@ impl<'a> HpaSync<'a> {
         if current < least {
             return self.rescale(least, "Current number of replicas below Spec.MinReplicas", history);
         }
-        let proposal = self.proposal(current)?;
+        let proposal = self.best_proposal(current)?;
         let (limited, recommended) =
             history.apply_behavior(self.spec.behavior.as_ref(), current, proposal.replicas, self.now);
-        let (reason, message) = messages::stabilized(proposal.replicas, recommended);
+        let (reason, message) = messages::able_to_scale(proposal.replicas, recommended);
         self.set_condition("AbleToScale", true, reason, message);
         let wanted = limited.clamp(least, most);
-        let (reason, message) = messages::limited(recommended, wanted, least, most);
+        let (reason, message) = messages::scaling_limited(recommended, wanted, least, most);
         self.set_condition("ScalingLimited", reason != "DesiredWithinRange", reason, message);
         let why = match proposal.replicas.cmp(&current) {
             Ordering::Greater => format!("{} above target", proposal.name),
@@ -189,7 +189,7 @@ impl<'a> HpaSync<'a> {
 
     fn rescale(&mut self, wanted: i32, why: &str, history: &mut ScaleHistory) -> Option<i32> {
         let current = self.observed.scale.wanted;
-        if wanted == current || (wanted == 0 && !self.prepare_zero()) {
+        if wanted == current || (wanted == 0 && !self.prepare_scale_to_zero()) {
             return None;
         }
         if let Some(error) = self.observed.update_error {
@@ -204,7 +204,7 @@ impl<'a> HpaSync<'a> {
         self.set_condition("AbleToScale", true, "SucceededRescale", &message);
         let message = format!("New size: {wanted}; reason: {why}");
         self.plan.events.push(normal(&reference(self.hpa), "SuccessfulRescale", message));
-        self.shown.status.get_or_insert_default().last_scale_time = Some(time(self.now));
+        self.updated.status.get_or_insert_default().last_scale_time = Some(time(self.now));
         Some(wanted)
     }
 
@@ -225,7 +225,7 @@ impl<'a> HpaSync<'a> {
     }
 
     /// Returns the largest proposal of all metrics. A metric that cannot be read prevents scaling down, but not up.
-    fn proposal(&mut self, current: i32) -> Option<Proposal> {
+    fn best_proposal(&mut self, current: i32) -> Option<Proposal> {
         if let Some((reason, why)) = self.selector_error() {
             self.set_condition("ScalingActive", false, reason, &why);
             let (reason, why) = if self.observed.selector.is_empty() {
@@ -234,18 +234,17 @@ impl<'a> HpaSync<'a> {
                 (reason, &*why)
             };
             self.warn(reason, why);
-            self.warn(CANNOT_COMPUTE, why);
+            self.warn(FAILED_COMPUTE_REASON, why);
             return None;
         }
         let metrics = self.spec.metrics.iter().flatten().enumerate();
-        let all =
-            Vec::from_iter(metrics.map(|(at, metric)| {
-                self.resource(metric, current).unwrap_or_else(|| self.custom(at, metric, current))
-            }));
-        self.count(&all, current);
+        let all = Vec::from_iter(metrics.map(|(at, metric)| {
+            self.resource_proposal(metric, current).unwrap_or_else(|| self.custom_proposal(at, metric, current))
+        }));
+        self.record_computations(&all, current);
         // Clients match a status to its metric by index.
         let statuses = all.iter().map(|one| one.as_ref().map(|proposal| proposal.status.clone()).unwrap_or_default());
-        self.shown.status.get_or_insert_default().current_metrics = (!all.is_empty()).then(|| statuses.collect());
+        self.updated.status.get_or_insert_default().current_metrics = (!all.is_empty()).then(|| statuses.collect());
         let (count, failed) = (all.len(), Vec::from_iter(all.iter().filter_map(|one| one.as_ref().err().cloned())));
         failed.iter().for_each(|(reason, why)| self.warn(reason, why));
         let first = self
@@ -254,8 +253,8 @@ impl<'a> HpaSync<'a> {
             .iter()
             .flatten()
             .zip(&all)
-            .find_map(|(of, one)| Some(messages::invalid(of, &one.as_ref().err()?.1)));
-        let best = all.into_iter().flatten().rev().max_by_key(|proposal| (proposal.replicas, proposal.above));
+            .find_map(|(of, one)| Some(messages::invalid_metric(of, &one.as_ref().err()?.1)));
+        let best = all.into_iter().flatten().rev().max_by_key(|proposal| (proposal.replicas, proposal.is_above_target));
         if let Some(best) = best.filter(|best| failed.is_empty() || best.replicas >= current) {
             let message = format!("the HPA was able to successfully calculate a replica count from {}", best.name);
             self.set_condition("ScalingActive", true, "ValidMetricFound", &message);
@@ -269,14 +268,14 @@ impl<'a> HpaSync<'a> {
             &format!("the HPA was unable to compute the replica count: {why}"),
         );
         self.warn(
-            CANNOT_COMPUTE,
+            FAILED_COMPUTE_REASON,
             &format!("invalid metrics ({} invalid out of {count}), first error is: {}", failed.len(), first?),
         );
         None
     }
 
     /// Records one computation sample per metric, in the order of `spec.metrics`.
-    fn count(&mut self, all: &[Result<Proposal, Failed>], current: i32) {
+    fn record_computations(&mut self, all: &[Result<Proposal, Failed>], current: i32) {
         for (metric, outcome) in self.spec.metrics.iter().flatten().zip(all) {
             let (action, error) =
                 outcome.as_ref().map_or(("none", "internal"), |of| (action(current, of.replicas), "none"));
@@ -286,14 +285,14 @@ impl<'a> HpaSync<'a> {
         }
     }
 
-    fn any_pods(&self) -> Result<(), String> {
+    fn require_pods(&self) -> Result<(), String> {
         if self.observed.pods.is_empty() { Err(messages::NO_PODS.to_owned()) } else { Ok(()) }
     }
 
     fn write_status(&mut self) {
         if self.has_status_changed() {
             let failed = warning(&reference(self.hpa), "FailedUpdateStatus", "{error}");
-            self.plan.push(Op::update_status(&self.shown).on_failure(failed));
+            self.plan.push(Op::update_status(&self.updated).on_failure(failed));
         }
     }
 
@@ -315,9 +314,9 @@ impl<'a> HpaSync<'a> {
     }
 
     fn finish(mut self, replicas: Option<i32>) -> Decision {
-        self.reset_zero(replicas);
+        self.reset_scaled_to_zero(replicas);
         let scale = self.observed.scale;
-        let status = self.shown.status.get_or_insert_default();
+        let status = self.updated.status.get_or_insert_default();
         status.current_replicas = Some(scale.wanted);
         // After a failure to compute or apply a replica count, `desiredReplicas` keeps its old value.
         let is_failure = |why: &str| why.starts_with("Failed") || why.ends_with("Selector");
@@ -340,7 +339,7 @@ pub fn action(from: i32, to: i32) -> &'static str {
     }
 }
 
-fn parsed(text: Option<&Text>) -> f64 {
+fn parse_quantity(text: Option<&Text>) -> f64 {
     text.and_then(|text| text.0.parse::<Quantity>().ok()).map_or(0.0, |value| value.as_f64())
 }
 

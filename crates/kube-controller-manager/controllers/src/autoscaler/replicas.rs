@@ -58,11 +58,11 @@ pub(super) struct CurrentUsage {
 
 impl CurrentUsage {
     /// `shares` must not be empty.
-    fn of(shares: &[PodMetric]) -> CurrentUsage {
-        let used: i128 = shares.iter().filter_map(|share| share.value).sum();
-        let requested: i128 = shares.iter().map(|share| share.request).sum();
+    fn of(metrics: &[PodMetric]) -> CurrentUsage {
+        let used: i128 = metrics.iter().filter_map(|share| share.value).sum();
+        let requested: i128 = metrics.iter().map(|share| share.request).sum();
         CurrentUsage {
-            average: used / shares.len().max(1) as i128,
+            average: used / metrics.len().max(1) as i128,
             percent: (100 * used).checked_div(requested).unwrap_or(0),
         }
     }
@@ -77,7 +77,7 @@ impl CurrentUsage {
 
 /// Converts to milli-units, rounding up. Quantities have nano precision, and the limit of 10^24 keeps sums from
 /// overflowing.
-pub(super) fn milli(value: f64) -> i128 {
+pub(super) fn to_milli(value: f64) -> i128 {
     ((value.clamp(-1e24, 1e24) * 1e9).round() / 1e6).ceil() as i128
 }
 
@@ -89,7 +89,7 @@ pub struct Tolerance {
 }
 
 impl Tolerance {
-    pub(super) fn holds(self, ratio: f64) -> bool {
+    pub(super) fn contains(self, ratio: f64) -> bool {
         (1.0 - self.down..=1.0 + self.up).contains(&ratio)
     }
 }
@@ -111,46 +111,52 @@ pub(super) fn is_ready(pod: &Pod, reading: Option<Reading>, cpu: Option<WarmUp>,
     ready || since.is_some_and(|since| age(since) >= warm_up.readiness_delay)
 }
 
-pub(super) fn counts(pod: &Pod) -> bool {
+pub(super) fn is_counted(pod: &Pod) -> bool {
     !pod.deleting() && !pods::is_failed(pod)
 }
 
 /// Returns the replica count that brings the per-pod usage to the target, and the current usage of the ready pods.
 pub(super) fn propose(
     current: i32,
-    shares: &[PodMetric],
+    metrics: &[PodMetric],
     goal: MetricGoal,
     tolerance: Tolerance,
 ) -> Result<(i32, CurrentUsage), String> {
-    let ready = Vec::from_iter(shares.iter().copied().filter(|share| share.ready && share.value.is_some()));
+    let ready = Vec::from_iter(metrics.iter().copied().filter(|share| share.ready && share.value.is_some()));
     if ready.is_empty() {
         return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
     }
     if matches!(goal, MetricGoal::Utilization(_)) && ready.iter().all(|share| share.request == 0) {
         return Err("no metrics returned matched known pods".to_owned());
     }
-    let level = CurrentUsage::of(&ready);
-    let ratio = level.ratio(goal);
-    let awaited = ratio > 1.0 && shares.iter().any(|share| share.value.is_some() && !share.ready);
-    if !awaited && shares.iter().all(|share| share.value.is_some()) {
-        return Ok((if tolerance.holds(ratio) { current } else { ceil(ratio, ready.len()) }, level));
+    let current_usage = CurrentUsage::of(&ready);
+    let ratio = current_usage.ratio(goal);
+    let counts_unready = ratio > 1.0 && metrics.iter().any(|share| share.value.is_some() && !share.ready);
+    if !counts_unready && metrics.iter().all(|share| share.value.is_some()) {
+        return Ok((
+            if tolerance.contains(ratio) { current } else { scaled_replicas(ratio, ready.len()) },
+            current_usage,
+        ));
     }
     let assumed = |share: &PodMetric| match (share.value, goal) {
         (None, MetricGoal::Utilization(percent)) if ratio < 1.0 => Some(share.request * percent.max(100) / 100),
         (None, MetricGoal::Average(average)) if ratio < 1.0 => Some(average),
         (None, _) => (ratio > 1.0).then_some(0),
-        (Some(_), _) if !share.ready => awaited.then_some(0),
+        (Some(_), _) if !share.ready => counts_unready.then_some(0),
         (value, _) => value,
     };
-    let filled = Vec::from_iter(shares.iter().filter_map(|it| Some(PodMetric { value: Some(assumed(it)?), ..*it })));
+    let filled = Vec::from_iter(metrics.iter().filter_map(|it| Some(PodMetric { value: Some(assumed(it)?), ..*it })));
     let conservative_ratio = CurrentUsage::of(&filled).ratio(goal);
-    let turned = (ratio < 1.0 && conservative_ratio > 1.0) || (ratio > 1.0 && conservative_ratio < 1.0);
-    let wanted = ceil(conservative_ratio, filled.len());
+    let reverses_direction = (ratio < 1.0 && conservative_ratio > 1.0) || (ratio > 1.0 && conservative_ratio < 1.0);
+    let wanted = scaled_replicas(conservative_ratio, filled.len());
     let against = (conservative_ratio < 1.0 && wanted > current) || (conservative_ratio > 1.0 && wanted < current);
-    Ok((if tolerance.holds(conservative_ratio) || turned || against { current } else { wanted }, level))
+    Ok((
+        if tolerance.contains(conservative_ratio) || reverses_direction || against { current } else { wanted },
+        current_usage,
+    ))
 }
 
-pub(super) fn ceil(ratio: f64, pods: usize) -> i32 {
+pub(super) fn scaled_replicas(ratio: f64, pods: usize) -> i32 {
     (ratio * pods as f64).ceil().min(f64::from(i32::MAX)) as i32
 }
 
@@ -161,14 +167,14 @@ mod tests {
     const TOLERANCE: Tolerance = Tolerance { up: 0.1, down: 0.1 };
 
     fn share(value: Option<f64>, ready: bool) -> PodMetric {
-        PodMetric { value: value.map(milli), request: 0, ready }
+        PodMetric { value: value.map(to_milli), request: 0, ready }
     }
 
-    fn check(current: i32, shares: &[PodMetric], expected: i32) {
+    fn check(current: i32, metrics: &[PodMetric], expected: i32) {
         assert_eq!(
-            propose(current, shares, MetricGoal::Average(1000), TOLERANCE).expect("a proposal").0,
+            propose(current, metrics, MetricGoal::Average(1000), TOLERANCE).expect("a proposal").0,
             expected,
-            "{shares:?}"
+            "{metrics:?}"
         );
     }
 
@@ -193,8 +199,8 @@ mod tests {
     #[test]
     fn a_utilization_is_whole_percent() {
         let replicas = |pods: usize, used: f64, request: i128, percent: i128| {
-            let shares = vec![PodMetric { value: Some(milli(used)), request, ready: true }; pods];
-            propose(2, &shares, MetricGoal::Utilization(percent), TOLERANCE).ok().map(|(replicas, _)| replicas)
+            let metrics = vec![PodMetric { value: Some(to_milli(used)), request, ready: true }; pods];
+            propose(2, &metrics, MetricGoal::Utilization(percent), TOLERANCE).ok().map(|(replicas, _)| replicas)
         };
         assert_eq!(replicas(3, 0.1, 100, 60), Some(5));
         assert_eq!(replicas(2, 1.009, 1000, 50), Some(4));

@@ -8,26 +8,26 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use registry::amounts::Amounts;
 use registry::pod_amounts::{self, Count};
 
-use super::replicas::{MetricGoal, PodMetric, Reading, counts, is_ready, milli, propose};
-use super::{Failed, HpaSync, Proposal, Text, Usage, parsed};
+use super::replicas::{MetricGoal, PodMetric, Reading, is_counted, is_ready, propose, to_milli};
+use super::{Failed, HpaSync, Proposal, Text, Usage, parse_quantity};
 use crate::meta::Meta;
 use crate::pods;
 
 impl HpaSync<'_> {
     /// Returns `None` for a metric of another type.
-    pub(super) fn resource(&self, metric: &MetricSpec, current: i32) -> Option<Result<Proposal, Failed>> {
-        let (name, container, target, reason, called) = match (&metric.resource, &metric.container_resource) {
+    pub(super) fn resource_proposal(&self, metric: &MetricSpec, current: i32) -> Option<Result<Proposal, Failed>> {
+        let (name, container, target, reason, kind) = match (&metric.resource, &metric.container_resource) {
             (Some(of), _) => (&of.name, None, &of.target, "FailedGetResourceMetric", "resource"),
             (_, Some(of)) => {
                 (&of.name, Some(&*of.container), &of.target, "FailedGetContainerResourceMetric", "container resource")
             }
             _ => return None,
         };
-        let (what, lacking) = match target.average_utilization {
-            Some(_) => (format!("{called} utilization (percentage of request)"), "utilization"),
+        let (what, measure) = match target.average_utilization {
+            Some(_) => (format!("{kind} utilization (percentage of request)"), "utilization"),
             None => ("resource".to_owned(), "usage"),
         };
-        let proposal = |(replicas, above, current)| {
+        let proposal = |(replicas, is_above_target, current)| {
             let (mut status, own) = (MetricStatus { type_: metric.type_.clone(), ..Default::default() }, name.clone());
             match container.map(str::to_owned) {
                 None => status.resource = Some(ResourceMetricStatus { name: own, current }),
@@ -35,9 +35,9 @@ impl HpaSync<'_> {
                     status.container_resource = Some(ContainerResourceMetricStatus { name: own, container, current });
                 }
             }
-            Proposal { replicas, above, name: format!("{name} {what}"), status }
+            Proposal { replicas, is_above_target, name: format!("{name} {what}"), status }
         };
-        let failed = |why| (reason, format!("failed to get {name} {lacking}: {why}"));
+        let failed = |why| (reason, format!("failed to get {name} {measure}: {why}"));
         Some(self.resource_replicas(name, container, target, current).map(proposal).map_err(failed))
     }
 
@@ -59,39 +59,39 @@ impl HpaSync<'_> {
                 "unable to get metrics for resource {name}: no metrics returned from resource metrics API"
             ));
         }
-        self.any_pods()?;
+        self.require_pods()?;
         let percent = target.average_utilization;
-        let goal = percent.map_or(MetricGoal::Average(milli(parsed(target.average_value.as_ref()))), |it| {
+        let goal = percent.map_or(MetricGoal::Average(to_milli(parse_quantity(target.average_value.as_ref()))), |it| {
             MetricGoal::Utilization(it.into())
         });
-        let mut shares = Vec::new();
-        for pod in self.observed.pods.iter().filter(|pod| counts(pod)) {
-            let (value, reading) = reading(usage, pod, name, container).unzip();
-            shares.push(PodMetric {
+        let mut metrics = Vec::new();
+        for pod in self.observed.pods.iter().filter(|pod| is_counted(pod)) {
+            let (value, reading) = pod_usage(usage, pod, name, container).unzip();
+            metrics.push(PodMetric {
                 value: value.or((pods::phase(pod) == "Pending").then_some(0)),
-                request: if percent.is_some() { milli(request(pod, name, container)?) } else { 0 },
+                request: if percent.is_some() { to_milli(request(pod, name, container)?) } else { 0 },
                 ready: is_ready(pod, reading, (name == "cpu").then_some(self.observed.warm_up), self.now),
             });
         }
-        let (replicas, level) = propose(current, &shares, goal, self.tolerance())?;
+        let (replicas, current_usage) = propose(current, &metrics, goal, self.tolerance())?;
         let format = if name == "memory" { Format::BinarySi } else { Format::DecimalSi };
-        let shown = MetricValueStatus {
-            average_utilization: percent.map(|_| i32::try_from(level.percent).unwrap_or(i32::MAX)),
+        let updated = MetricValueStatus {
+            average_utilization: percent.map(|_| i32::try_from(current_usage.percent).unwrap_or(i32::MAX)),
             average_value: Some(Text(
-                Quantity::from_milli(i64::try_from(level.average).unwrap_or(i64::MAX), format).to_string(),
+                Quantity::from_milli(i64::try_from(current_usage.average).unwrap_or(i64::MAX), format).to_string(),
             )),
             value: None,
         };
-        Ok((replicas, level.ratio(goal) > 1.0, shown))
+        Ok((replicas, current_usage.ratio(goal) > 1.0, updated))
     }
 }
 
 /// Returns the usage in milli-units of one container or of the whole pod, and one of the samples for its timestamp.
-fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, Reading)> {
+fn pod_usage(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, Reading)> {
     let own = usage.range((pod.name().to_owned(), String::new())..).take_while(|((name, _), _)| name == pod.name());
     let own = own.filter(|((_, name), _)| container.is_none_or(|wanted| wanted == name));
     let readings: Vec<Reading> = own.map(|(_, readings)| readings.get(resource).copied()).collect::<Option<_>>()?;
-    Some((readings.iter().map(|reading| milli(reading.value)).sum(), *readings.first()?))
+    Some((readings.iter().map(|reading| to_milli(reading.value)).sum(), *readings.first()?))
 }
 
 pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, String> {

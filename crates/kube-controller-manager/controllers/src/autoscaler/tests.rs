@@ -73,15 +73,15 @@ fn condition(decision: &Decision, kind: &str) -> Value {
 }
 
 #[test]
-fn as_many_as_bring_the_use_to_its_target() {
+fn replicas_bring_the_usage_to_its_target() {
     let busy = run(json!({}), 2, Ok(usage(&[0.1, 0.1])));
     assert_eq!(busy.replicas, Some(4));
     let why = "SuccessfulRescale: New size: 4; reason: cpu resource utilization (percentage of request) above target";
     assert_eq!(event_lines(&busy.plan), [why]);
-    let shown = status(&busy.plan).expect("a status");
+    let updated = status(&busy.plan).expect("a status");
     let metric = json!([{"type": "Resource", "resource": {"name": "cpu",
         "current": {"averageUtilization": 100, "averageValue": "100m"}}}]);
-    assert_eq!((&shown["currentMetrics"], &shown["desiredReplicas"]), (&metric, &json!(4)));
+    assert_eq!((&updated["currentMetrics"], &updated["desiredReplicas"]), (&metric, &json!(4)));
     assert_eq!(run(json!({}), 2, Ok(usage(&[0.05, 0.05]))).replicas, None);
     assert_eq!(run(json!({"maxReplicas": 3}), 2, Ok(usage(&[0.1, 0.1]))).replicas, Some(3));
 }
@@ -105,15 +105,15 @@ fn without_metrics_nothing_changes() {
 fn check_custom(metric: Value, values: Values, expected: (Option<i32>, Value, &str)) {
     let custom = CustomMetrics::from([(0, Ok(values))]);
     let decision = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
-    let shown = status(&decision.plan).expect("a status")["currentMetrics"][0].clone();
-    let kind = shown["type"].as_str().unwrap_or_default().to_lowercase();
+    let updated = status(&decision.plan).expect("a status")["currentMetrics"][0].clone();
+    let kind = updated["type"].as_str().unwrap_or_default().to_lowercase();
     let why = event_lines(&decision.plan).first().cloned().unwrap_or_default();
-    assert_eq!((decision.replicas, &shown[kind]["current"]), (expected.0, &expected.1));
+    assert_eq!((decision.replicas, &updated[kind]["current"]), (expected.0, &expected.1));
     assert!(why.contains(expected.2), "{why}");
 }
 
 #[test]
-fn metrics_that_others_serve() {
+fn custom_and_external_metrics() {
     let metric = |name: &str| json!({"name": name});
     let pods = |average: &str| json!({"type": "Pods", "pods": {"metric": metric("rps"), "target": {"type": "AverageValue", "averageValue": average}}});
     let values = Values::Pods([("p0".to_owned(), 30_000), ("p1".to_owned(), 10_000)].into());
@@ -144,12 +144,12 @@ fn an_unserved_metric_is_reported() {
     let custom = CustomMetrics::from([(0, Err("the server could not find the requested resource".to_owned()))]);
     let metric = json!({"type": "External", "external": {"target": {"type": "Value", "value": "5"}, "metric": {"name": "depth"}}});
     let blind = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
-    let shown = condition(&blind, "ScalingActive");
-    assert_eq!((blind.replicas, &shown["reason"]), (None, &json!("FailedGetExternalMetric")));
+    let updated = condition(&blind, "ScalingActive");
+    assert_eq!((blind.replicas, &updated["reason"]), (None, &json!("FailedGetExternalMetric")));
 }
 
 #[test]
-fn a_pod_requests_what_all_that_keeps_running_does() {
+fn a_pods_request_includes_its_sidecars() {
     let asking = |name: &str, policy: Option<&str>| json!({"name": name, "restartPolicy": policy, "resources": {"requests": {"cpu": "1"}}});
     let mut spec =
         json!({"initContainers": [asking("i", None), asking("s", Some("Always"))], "containers": [asking("c", None)]});
@@ -213,8 +213,8 @@ fn custom_metrics_are_whole_milli_values() {
     let custom = CustomMetrics::from([(0, Ok(Values::One(2100)))]);
     let decision = run_with(json!({"metrics": [external("q", "300m")]}), 9, Ok(Usage::new()), &custom);
     assert_eq!(decision.replicas, Some(7));
-    let shown = status(&decision.plan).expect("a status");
-    assert_eq!(shown["currentMetrics"][0]["external"]["current"]["averageValue"], "234m");
+    let updated = status(&decision.plan).expect("a status");
+    assert_eq!(updated["currentMetrics"][0]["external"]["current"]["averageValue"], "234m");
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn only_a_pod_that_is_said_not_to_be_ready_is_still_starting() {
 }
 
 #[test]
-fn a_part_of_a_pod_does_not_stand_for_it() {
+fn partial_container_metrics_do_not_count_for_the_pod() {
     let mut used = usage(&[0.001, 0.001]);
     used.insert(("p1".to_owned(), "other".to_owned()), BTreeMap::new());
     assert_eq!(run(json!({}), 2, Ok(used)).replicas, None);

@@ -12,7 +12,8 @@ use crate::plan::{Op, PatchType, Target};
 /// MetalLB clears foreign addresses even when it has none to assign, which leaves no trace in `managedFields`. The UID
 /// makes a copied or restored Service start from zero.
 const ASSIGNMENTS: &str = "coxswain.io/load-balancer-assignments";
-/// One retry, because the API server also clears the list when a Service's type is changed and changed back.
+/// Allows one more assignment after the first, because the API server also clears the list when a Service's type is
+/// changed and changed back.
 const MAX_ASSIGNMENTS: u8 = 2;
 
 /// Reduces a Service's `managedFields` to the entry of another controller that wrote its ingress list, if any.
@@ -34,7 +35,7 @@ pub(super) fn is_assigned(service: &Service, pool: &[super::Range]) -> bool {
         && !super::ingress(service).iter().any(|address| pool.iter().any(|range| range.contains(address)))
 }
 
-fn assignments(service: &Service) -> u8 {
+fn assignment_count(service: &Service) -> u8 {
     let count = || service.annotation(ASSIGNMENTS)?.strip_prefix(service.uid())?.strip_prefix('/')?.parse().ok();
     count().unwrap_or(0)
 }
@@ -45,7 +46,7 @@ fn has_our_address(service: &Service) -> bool {
 
 /// Returns an Event message if another controller keeps removing or replacing the Service's pool address.
 pub(super) fn reason_to_yield(service: &Service) -> Option<String> {
-    (assignments(service) >= MAX_ASSIGNMENTS && !has_our_address(service)).then(|| {
+    (assignment_count(service) >= MAX_ASSIGNMENTS && !has_our_address(service)).then(|| {
         format!("Another controller removed the built-in load balancer's address. To retry, remove the annotation {ASSIGNMENTS}")
     })
 }
@@ -55,7 +56,7 @@ pub(super) fn count_assignment(service: &mut Service, is_release: bool) {
     if is_release {
         service.metadata.annotations.get_or_insert_default().remove(ASSIGNMENTS);
     } else if !has_our_address(service) {
-        let count = format!("{}/{}", service.uid(), assignments(service).saturating_add(1));
+        let count = format!("{}/{}", service.uid(), assignment_count(service).saturating_add(1));
         service.metadata.annotations.get_or_insert_default().insert(ASSIGNMENTS.to_owned(), count);
     }
 }

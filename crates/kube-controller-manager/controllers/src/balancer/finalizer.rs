@@ -9,11 +9,11 @@ use crate::plan::{Op, PatchType, Target, normal, reference};
 
 const FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
 /// Cloud controller managers use the same finalizer, so this annotation records that it was added here.
-const OWNED: &str = "coxswain.io/load-balancer-finalizer";
+const OWNED_ANNOTATION: &str = "coxswain.io/load-balancer-finalizer";
 
 /// Whether this controller added the Service's finalizer. It must remove it even if it no longer has a pool.
 pub fn is_owned(service: &Service) -> bool {
-    service.annotation(OWNED).is_some()
+    service.annotation(OWNED_ANNOTATION).is_some()
 }
 
 /// Returns the write that adds or removes the finalizer, if one is due. Removing it also releases the address.
@@ -28,7 +28,7 @@ pub fn update(service: &Service, pool: &[Range]) -> Option<Op> {
     let others = service.metadata.finalizers.iter().flatten().map(String::as_str).filter(|name| *name != FINALIZER);
     let mut patch = json!({"metadata": {
         "resourceVersion": service.metadata.resource_version,
-        "annotations": {OWNED: is_wanted.then_some("true")},
+        "annotations": {OWNED_ANNOTATION: is_wanted.then_some("true")},
         "finalizers": Vec::from_iter(others.chain(is_wanted.then_some(FINALIZER))),
     }});
     // The controller's role allows only the status subresource, which accepts metadata too.
@@ -62,7 +62,7 @@ mod tests {
         let mut metadata = json!({"finalizers": ["a/b"]});
         assert_eq!(updated(&metadata, "LoadBalancer", external), None);
         assert_eq!(updated(&metadata, "LoadBalancer", pooled), Some((json!(["a/b", FINALIZER]), false)));
-        metadata = json!({"finalizers": ["a/b", FINALIZER], "annotations": {OWNED: "true"}});
+        metadata = json!({"finalizers": ["a/b", FINALIZER], "annotations": {OWNED_ANNOTATION: "true"}});
         assert_eq!(updated(&metadata, "LoadBalancer", pooled), None);
         assert_eq!(updated(&metadata, "ClusterIP", None), Some((json!(["a/b"]), false)));
         assert_eq!(updated(&metadata, "LoadBalancer", external), Some((json!(["a/b"]), false)));

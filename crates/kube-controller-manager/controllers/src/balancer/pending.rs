@@ -11,7 +11,7 @@ use crate::plan::{Plan, reference, warning};
 
 /// How long another controller gets to assign an address or add its finalizer.
 const GRACE_SECONDS: i64 = 60;
-const MESSAGE: &str = "No controller has assigned an address, and the built-in load balancer has no pool. Set \
+const PENDING_MESSAGE: &str = "No controller has assigned an address, and the built-in load balancer has no pool. Set \
                        load-balancer-addresses for kube-controller-manager, or install another load balancer";
 
 /// Whether the Service waits for the default load balancer, and no controller has started to work on it.
@@ -29,7 +29,7 @@ pub fn plan(service: &Service, services: &[Arc<Service>], now: Timestamp) -> Pla
     if now < due {
         plan.requeue_at(due, now);
     } else {
-        plan.events.push(warning(&reference(service), "LoadBalancerPending", MESSAGE));
+        plan.events.push(warning(&reference(service), "LoadBalancerPending", PENDING_MESSAGE));
     }
     plan
 }

@@ -22,7 +22,7 @@ mod tests;
 mod update;
 
 const BURST_REPLICAS: usize = 250;
-/// Failed pods on a node are replaced after 1 s, 2 s, ... up to this.
+/// The maximum delay before a failed pod is replaced. The delay starts at 1 s and doubles.
 pub const MAX_FAILED_POD_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 pub struct Observed<'a> {
@@ -78,7 +78,7 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     let history = claim(set, observed.revisions, |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(history.ops);
     let collisions = set.status.as_ref().and_then(|status| status.collision_count);
-    let Some(ensured) = revision::ensure(set, &spec.template, &history.mine, collisions, observed.name_taken) else {
+    let Some(ensured) = revision::ensure(set, &spec.template, &history.owned, collisions, observed.name_taken) else {
         return raise_collision_count(set, plan);
     };
     plan.ops.extend(ensured.op);
@@ -86,20 +86,21 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     let claimed = claim(set, observed.pods, |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(claimed.ops);
     let hash = revision::hash_of(&current).to_owned();
-    let by_node = by_node(&claimed.mine);
-    let desired = observed.nodes.iter().map(|node| i32::from(placement::decide(set, node).should_run)).sum();
-    let mut view =
+    let by_node = by_node(&claimed.owned);
+    let desired = observed.nodes.iter().map(|node| i32::from(placement::eligibility(set, node).should_run)).sum();
+    let mut sync =
         DaemonSetSync { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
-    view.write_status(&mut plan);
-    pods::await_availability(&claimed.mine, view.min_ready_seconds(), now, &mut plan);
-    view.place(backoff, &mut plan);
-    view.update();
-    view.write_changes(&mut plan);
-    plan.ops.extend(clean_up(&history.mine, &current, &claimed.mine, spec.revision_history_limit.unwrap_or(10)));
+    sync.write_status(&mut plan);
+    pods::await_availability(&claimed.owned, sync.min_ready_seconds(), now, &mut plan);
+    sync.sync_nodes(backoff, &mut plan);
+    sync.update();
+    sync.write_changes(&mut plan);
+    plan.ops.extend(clean_up(&history.owned, &current, &claimed.owned, spec.revision_history_limit.unwrap_or(10)));
     plan
 }
 
-/// Old revisions that still have pods are kept. Unlike a StatefulSet's, they count towards the limit.
+/// Deletes old revisions beyond the history limit. Those that still have pods are kept and, unlike a StatefulSet's,
+/// count towards the limit.
 fn clean_up(
     history: &[Arc<ControllerRevision>],
     current: &ControllerRevision,
@@ -150,9 +151,9 @@ impl<'a> DaemonSetSync<'a> {
     }
 
     /// Creates missing pods, and deletes finished pods, duplicates and pods on ineligible nodes.
-    fn place(&mut self, backoff: &mut Backoff, plan: &mut Plan) {
+    fn sync_nodes(&mut self, backoff: &mut Backoff, plan: &mut Plan) {
         for node in self.nodes {
-            let verdict = placement::decide(self.set, node);
+            let verdict = placement::eligibility(self.set, node);
             let pods = self.by_node.get(node.name()).cloned().unwrap_or_default();
             let vacant = pods.is_empty() || (pods.iter().all(|pod| pod.deleting()) && self.max_surge() > 0);
             if verdict.should_run && vacant {
@@ -201,8 +202,8 @@ impl<'a> DaemonSetSync<'a> {
         }
     }
 
-    /// While surging a node may hold one old and one new pod, until the new one is available or the old one is no
-    /// longer ready.
+    /// Deletes a node's surplus pods during a surge. The node keeps one old and one new pod, until the new one is
+    /// available or the old one is no longer ready.
     fn prune_surge(&mut self, running: &[&'a Arc<Pod>]) {
         let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = running.iter().copied().partition(|pod| self.updated(pod));
         new.iter().skip(1).chain(old.iter().skip(1)).for_each(|pod| self.changes.delete(pod));
@@ -234,7 +235,7 @@ impl<'a> DaemonSetSync<'a> {
         let (mut updated, mut available) = (0, 0);
         for node in self.nodes {
             let pods = self.by_node.get(node.name());
-            if !placement::decide(self.set, node).should_run {
+            if !placement::eligibility(self.set, node).should_run {
                 status.number_misscheduled += i32::from(pods.is_some());
                 continue;
             }
@@ -249,7 +250,7 @@ impl<'a> DaemonSetSync<'a> {
         status.number_available = nonzero(available);
         status.number_unavailable = nonzero(status.desired_number_scheduled - available);
         if self.set.status.as_ref() != Some(&status) {
-            plan.push(Op::update_status(&DaemonSet { status: Some(status), ..self.set.clone() }).or_denied());
+            plan.push(Op::update_status(&DaemonSet { status: Some(status), ..self.set.clone() }).tolerate_denial());
         }
     }
 }

@@ -19,7 +19,7 @@ pub struct Eligibility {
     pub should_continue: bool,
 }
 
-pub fn decide(set: &DaemonSet, node: &Node) -> Eligibility {
+pub fn eligibility(set: &DaemonSet, node: &Node) -> Eligibility {
     let no = Eligibility { should_run: false, should_continue: false };
     let Some(spec) = set.spec.template.spec.as_ref() else { return no };
     let elsewhere = spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && name != node.name());
@@ -75,13 +75,13 @@ pub fn pod_for(set: &DaemonSet, node: &str, hash: &str) -> Pod {
     labels.insert(HASH_LABEL.into(), hash.into());
     let spec = pod.spec.get_or_insert_default();
     spec.tolerations = Some(with_default_tolerations(spec));
-    pin(spec, node);
+    pin_to_node(spec, node);
     pod
 }
 
 /// Replaces the required node affinity with the node's name. The controller has already evaluated it, and the scheduler
 /// must not come to another result.
-fn pin(spec: &mut PodSpec, node: &str) {
+fn pin_to_node(spec: &mut PodSpec, node: &str) {
     let by_name = NodeSelectorRequirement {
         key: "metadata.name".into(),
         operator: "In".into(),

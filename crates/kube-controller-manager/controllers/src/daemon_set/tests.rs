@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::placement::{Eligibility, decide};
+use super::placement::{Eligibility, eligibility};
 use super::*;
 use crate::testing::{at, object, writes};
 
@@ -11,7 +11,7 @@ fn check(pod_spec: Value, node: Value, should_run: bool, should_continue: bool) 
     }));
     let mut node: Node = object(node);
     node.metadata.name = Some("n1".into());
-    assert_eq!(decide(&set, &node), Eligibility { should_run, should_continue }, "{node:?}");
+    assert_eq!(eligibility(&set, &node), Eligibility { should_run, should_continue }, "{node:?}");
 }
 
 fn plain() -> Value {
@@ -54,7 +54,7 @@ fn a_pod_knows_its_node() {
 }
 
 #[test]
-fn every_node_has_its_turn_to_be_first() {
+fn the_creation_order_rotates_among_nodes() {
     let set: DaemonSet = object(json!({
         "metadata": {"name": "ds", "namespace": "ns", "uid": "u"},
         "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": {"spec": plain()}},
@@ -143,7 +143,7 @@ fn check_rollout(surge: i32, pods: &[&str], expected: &[&str]) {
 }
 
 #[test]
-fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
+fn an_old_pod_is_deleted_although_a_taint_prevents_its_replacement() {
     for surge in [0, 1] {
         check_rollout(surge, &["a", "b", "t"], &[]);
         check_rollout(surge, &["a", "b", "t-old"], &["delete pods/t-old"]);

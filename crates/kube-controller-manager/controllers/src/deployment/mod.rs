@@ -59,7 +59,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         return reject_empty_selector(deployment);
     }
     let claimed = claim(deployment, observed.sets, |labels| selector::matches(&spec.selector, labels));
-    let mut rollout = Rollout::new(observed, &claimed.mine, now);
+    let mut rollout = Rollout::new(observed, &claimed.owned, now);
     rollout.plan.ops.extend(claimed.ops);
     if deployment.deleting() {
         rollout.write_status_only();
@@ -68,7 +68,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     rollout.sync_paused_condition();
     let paused = spec.paused == Some(true);
 
-    if !paused && let Some(back) = rollback::requested_rollback(deployment, &claimed.mine) {
+    if !paused && let Some(back) = rollback::requested_rollback(deployment, &claimed.owned) {
         rollout.plan.push(back);
     } else if paused || rollout.is_scaling() {
         rollout.sync_revisions();
@@ -80,7 +80,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     } else if uses_recreate(deployment) {
         rollout.recreate(observed);
     } else {
-        rollout.roll(observed);
+        rollout.rolling_update(observed);
     }
     rollout.plan
 }
@@ -103,11 +103,11 @@ fn reject_empty_selector(deployment: &Deployment) -> Plan {
 }
 
 impl<'a> Rollout<'a> {
-    fn new(observed: &Observed<'a>, mine: &[Arc<ReplicaSet>], now: jiff::Timestamp) -> Self {
+    fn new(observed: &Observed<'a>, owned: &[Arc<ReplicaSet>], now: jiff::Timestamp) -> Self {
         let deployment = observed.deployment;
         let replicas = deployment.spec.replicas.unwrap_or(1);
-        let (max_surge, max_unavailable) = limits(deployment, replicas);
-        let (new, old) = sets::split(deployment, mine);
+        let (max_surge, max_unavailable) = surge_and_unavailable(deployment, replicas);
+        let (new, old) = sets::split(deployment, owned);
         Self {
             deployment,
             replicas,
@@ -153,7 +153,7 @@ impl<'a> Rollout<'a> {
         self.write_rollout_status();
     }
 
-    fn roll(&mut self, observed: &Observed) {
+    fn rolling_update(&mut self, observed: &Observed) {
         self.sync_revisions();
         if self.new.is_none() {
             self.create_new(observed.name_taken);
@@ -168,7 +168,7 @@ impl<'a> Rollout<'a> {
 }
 
 /// Resolves maxSurge and maxUnavailable. If both are zero the rollout could not proceed, so one pod may be unavailable.
-fn limits(deployment: &Deployment, replicas: i32) -> (i32, i32) {
+fn surge_and_unavailable(deployment: &Deployment, replicas: i32) -> (i32, i32) {
     if uses_recreate(deployment) {
         return (0, 0);
     }

@@ -1,5 +1,5 @@
-//! The annotation that replaced `spec.rollbackTo` of the beta APIs. It names the revision to restore, or 0 for the
-//! previous one.
+//! Rollbacks through the annotation that replaced `spec.rollbackTo` of the beta APIs. It names the revision to restore,
+//! or 0 for the previous one.
 
 use std::sync::Arc;
 

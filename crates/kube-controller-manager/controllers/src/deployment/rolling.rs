@@ -4,7 +4,7 @@
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
-use super::sets::{MAX_REPLICAS, available, mark_scale, replicas};
+use super::sets::{MAX_REPLICAS, available, replicas, set_scale_annotations};
 use super::{Rollout, sets, uses_recreate};
 use crate::meta::Meta;
 use crate::plan::{Op, normal, reference};
@@ -15,7 +15,7 @@ impl Rollout<'_> {
         self.all().any(|set| replicas(set) > 0 && desired(set).is_some_and(|desired| desired != self.replicas))
     }
 
-    /// How many replicas the new set may have now, given that it has `current`.
+    /// Returns how many replicas the new ReplicaSet may have now, given that it has `current`.
     pub(super) fn new_set_replicas(&self, current: i32) -> i32 {
         if uses_recreate(self.deployment) {
             return self.replicas;
@@ -48,12 +48,13 @@ impl Rollout<'_> {
     fn scale_set(&mut self, mut set: ReplicaSet, target: i32) -> (ReplicaSet, bool) {
         let current = replicas(&set);
         // Unlike upstream, `max-replicas` follows a change of the strategy immediately.
-        let marked = mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
+        let marked = set_scale_annotations(&mut set, self.replicas, self.replicas + self.max_surge);
         if target == current && !marked {
             return (set, false);
         }
         set.spec.replicas = Some(target);
-        // An earlier update of the same set in this plan carries the same resourceVersion: this one replaces it.
+        // Replace an earlier update of this ReplicaSet in the plan. Both have the same resourceVersion, so the second
+        // would conflict.
         self.plan
             .ops
             .retain(|op| !(op.target.name == set.name() && matches!(op.verb, crate::plan::Verb::Update { .. })));
@@ -78,7 +79,7 @@ impl Rollout<'_> {
         self.active_old().into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
     }
 
-    /// Shrinks the old sets: first replicas that are not available anyway, then as many as availability allows.
+    /// Scales down the old ReplicaSets: first their unavailable replicas, then as many others as maxUnavailable allows.
     pub(super) fn shrink_old(&mut self) {
         let Some(new) = &self.new else { return };
         let min_available = self.replicas - self.max_unavailable;
@@ -148,7 +149,7 @@ impl Rollout<'_> {
         let all_full = members.iter().fold(0_i32, |sum, _| sum.saturating_add(self.replicas));
         let allowed = if self.replicas > 0 { (self.replicas + self.max_surge).min(all_full.max(total)) } else { 0 };
         let to_add = allowed - total;
-        // Bigger sets first; among equals the newest grow first and the oldest shrink first.
+        // Larger ReplicaSets come first. Among equal ones, the newest grows first and the oldest shrinks first.
         members.sort_by(|a, b| {
             let (a, b) = (self.set(*a), self.set(*b));
             let by_age = a.created().cmp(&b.created());
@@ -157,7 +158,7 @@ impl Rollout<'_> {
         let mut added = 0;
         let mut sizes = Vec::with_capacity(members.len());
         for which in &members {
-            let share = if to_add == 0 { 0 } else { self.share(self.set(*which), to_add, added) };
+            let share = if to_add == 0 { 0 } else { self.proportional_change(self.set(*which), to_add, added) };
             sizes.push(replicas(self.set(*which)) + share);
             added += share;
         }
@@ -183,17 +184,17 @@ impl Rollout<'_> {
         }
     }
 
-    fn share(&self, set: &ReplicaSet, to_add: i32, added: i32) -> i32 {
+    fn proportional_change(&self, set: &ReplicaSet, to_add: i32, added: i32) -> i32 {
         let size = replicas(set);
         if size == 0 || to_add == added {
             return 0;
         }
-        let fraction = self.fraction(set, size);
+        let fraction = self.ideal_change(set, size);
         let allowed = to_add - added;
         if to_add > 0 { fraction.min(allowed) } else { fraction.max(allowed) }
     }
 
-    fn fraction(&self, set: &ReplicaSet, size: i32) -> i32 {
+    fn ideal_change(&self, set: &ReplicaSet, size: i32) -> i32 {
         if self.replicas == 0 {
             return -size;
         }

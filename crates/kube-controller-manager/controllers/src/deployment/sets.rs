@@ -47,9 +47,9 @@ pub fn revision(set: &impl Meta) -> i64 {
     set.annotation(REVISION).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-/// The oldest set whose template equals the Deployment's, and all others.
-pub fn split(deployment: &Deployment, mine: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
-    let mut sets: Vec<&Arc<ReplicaSet>> = mine.iter().collect();
+/// Returns the new ReplicaSet, which is the oldest one with the Deployment's template, and all others.
+pub fn split(deployment: &Deployment, owned: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
+    let mut sets: Vec<&Arc<ReplicaSet>> = owned.iter().collect();
     sets.sort_by(|a, b| a.created().cmp(&b.created()).then_with(|| a.name().cmp(b.name())));
     let template = Some(&deployment.spec.template);
     let new = sets.iter().position(|set| same_template(template, set.spec.template.as_ref()));
@@ -93,33 +93,33 @@ impl Rollout<'_> {
         if changed {
             self.plan.push(Op::update(&*new));
         }
-        self.show_revision(number);
+        self.set_revision(number);
         if self.has_deadline() {
-            self.note_new_set(&name);
+            self.report_new_set(&name);
         }
     }
 
-    fn note_new_set(&mut self, name: &str) {
+    fn report_new_set(&mut self, name: &str) {
         match self.status_condition(super::status::PROGRESSING).map(|condition| condition.reason.as_deref()) {
-            None => self.progress("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\"")),
-            Some(Some("ReplicaSetCreateError")) => self.note_created(name),
+            None => self.set_progressing("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\"")),
+            Some(Some("ReplicaSetCreateError")) => self.report_created(name),
             Some(_) => {}
         }
     }
 
-    fn note_created(&mut self, name: &str) {
-        self.progress("True", "NewReplicaSetCreated", format!("Created new replica set \"{name}\""));
+    fn report_created(&mut self, name: &str) {
+        self.set_progressing("True", "NewReplicaSetCreated", format!("Created new replica set \"{name}\""));
     }
 
-    fn show_revision(&mut self, number: Option<String>) {
+    fn set_revision(&mut self, number: Option<String>) {
         self.revision = number.filter(|number| self.deployment.annotation(REVISION) != Some(number));
     }
 
-    /// Creates the set of the current template with as many replicas as the limits allow right away. A name that is
-    /// taken by a set with another template raises the collision count, which changes the hash.
+    /// Creates the ReplicaSet for the current template, with as many replicas as maxSurge allows. If its name is taken,
+    /// increments the collision count instead, which changes the hash.
     pub(super) fn create_new(&mut self, name_taken: &dyn Fn(&str) -> bool) {
         let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
-        let mut set = fresh_set(self.deployment, self.status.collision_count);
+        let mut set = new_replica_set(self.deployment, self.status.collision_count);
         if name_taken(set.name()) {
             self.status.collision_count = Some(self.status.collision_count.unwrap_or_default() + 1);
             return;
@@ -127,7 +127,7 @@ impl Rollout<'_> {
         let count = self.new_set_replicas(0);
         set.spec.replicas = Some(count);
         annotate(&mut set, self.deployment, next);
-        mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
+        set_scale_annotations(&mut set, self.replicas, self.replicas + self.max_surge);
         let failed = warning(&reference(self.deployment), "ReplicaSetCreateError", failure_message(set.name()));
         let mut create = Op::create(&set).on_failure(failed);
         if count > 0 {
@@ -136,16 +136,16 @@ impl Rollout<'_> {
         }
         // Unlike upstream, the status is written with its `Available` condition even if this create fails.
         self.plan.push(create);
-        self.show_revision(Some(next.to_string()));
+        self.set_revision(Some(next.to_string()));
         if self.has_deadline() {
             match self.failure.map(|failure| failure_message(set.name()).replace("{error}", &failure.message)) {
-                Some(message) => self.progress("False", "ReplicaSetCreateError", message),
-                None => self.note_created(set.name()),
+                Some(message) => self.set_progressing("False", "ReplicaSetCreateError", message),
+                None => self.report_created(set.name()),
             }
         }
     }
 
-    /// Deletes the oldest empty sets beyond the history limit.
+    /// Deletes the oldest empty ReplicaSets beyond `revisionHistoryLimit`.
     pub(super) fn clean_up(&mut self) {
         let limit = self.deployment.spec.revision_history_limit.unwrap_or(10);
         let Ok(limit) = usize::try_from(limit) else { return };
@@ -170,7 +170,7 @@ pub(super) fn is_settled_and_empty(set: &ReplicaSet) -> bool {
     status.replicas == 0 && replicas(set) == 0 && set.generation() <= status.observed_generation.unwrap_or_default()
 }
 
-fn fresh_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSet {
+fn new_replica_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSet {
     let spec = deployment.spec.clone();
     let hash = hash::compute(&spec.template, collision_count);
     let mut template = spec.template;
@@ -210,13 +210,13 @@ fn annotate(set: &mut ReplicaSet, deployment: &Deployment, next: i64) {
     }
     if old_revision < next {
         if let Some(number) = annotations.get(REVISION).cloned() {
-            remember(annotations, &number);
+            append_to_history(annotations, &number);
         }
         annotations.insert(REVISION.into(), next.to_string());
     }
 }
 
-fn remember(annotations: &mut BTreeMap<String, String>, number: &str) {
+fn append_to_history(annotations: &mut BTreeMap<String, String>, number: &str) {
     let history = annotations
         .get(REVISION_HISTORY)
         .map_or_else(Vec::new, |text| text.split(',').filter(|entry| !entry.is_empty()).map(str::to_owned).collect());
@@ -229,7 +229,7 @@ fn remember(annotations: &mut BTreeMap<String, String>, number: &str) {
 
 /// Sets the `desired-replicas` and `max-replicas` annotations, which reveal later scaling. Returns whether they
 /// changed.
-pub fn mark_scale(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
+pub fn set_scale_annotations(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
     let annotations = set.metadata.annotations.get_or_insert_default();
     let desired = annotations.insert(DESIRED_REPLICAS.into(), desired.to_string()) != Some(desired.to_string());
     let max = annotations.insert(MAX_REPLICAS.into(), max.to_string()) != Some(max.to_string());

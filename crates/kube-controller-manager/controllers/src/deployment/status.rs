@@ -28,12 +28,13 @@ impl Rollout<'_> {
         find(&self.status, kind)
     }
 
-    pub(super) fn progress(&mut self, status: &str, reason: &str, message: String) {
+    pub(super) fn set_progressing(&mut self, status: &str, reason: &str, message: String) {
         let now = self.now;
         set_condition(&mut self.status, PROGRESSING, status, reason, message, now);
     }
 
-    /// A paused rollout makes no progress and must not run into its deadline.
+    /// Sets the Progressing condition on pause and resume, so that a paused rollout does not exceed its progress
+    /// deadline.
     pub(super) fn sync_paused_condition(&mut self) {
         if !self.has_deadline() {
             return;
@@ -43,19 +44,19 @@ impl Rollout<'_> {
         match (paused, reason.as_deref()) {
             (_, Some(TIMED_OUT)) => {}
             (true, Some("DeploymentPaused")) => {}
-            (true, _) => self.progress("Unknown", "DeploymentPaused", "Deployment is paused".into()),
+            (true, _) => self.set_progressing("Unknown", "DeploymentPaused", "Deployment is paused".into()),
             (false, Some("DeploymentPaused")) => {
-                self.progress("Unknown", "DeploymentResumed", "Deployment is resumed".into());
+                self.set_progressing("Unknown", "DeploymentResumed", "Deployment is resumed".into());
             }
             (false, _) => {}
         }
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        complete(self.deployment, self.replicas, &self.counted())
+        is_rollout_complete(self.deployment, self.replicas, &self.replica_counts())
     }
 
-    fn counted(&self) -> DeploymentStatus {
+    fn replica_counts(&self) -> DeploymentStatus {
         let status = |set: &k8s_openapi::api::apps::v1::ReplicaSet| set.status.clone().unwrap_or_default();
         let sum = |count: fn(ReplicaSetStatus) -> i32| self.all().map(|set| count(status(set))).sum::<i32>();
         let available = sum(|status| status.available_replicas.unwrap_or_default());
@@ -72,8 +73,8 @@ impl Rollout<'_> {
         }
     }
 
-    fn calculate(&self) -> DeploymentStatus {
-        let mut status = self.counted();
+    fn calculate_status(&self) -> DeploymentStatus {
+        let mut status = self.replica_counts();
         let available = status.available_replicas.unwrap_or_default();
         let (value, reason, message) = if available >= self.replicas - self.max_unavailable {
             ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
@@ -86,12 +87,12 @@ impl Rollout<'_> {
 
     /// Writes the counts without evaluating progress, for a Deployment that is being scaled, paused or deleted.
     pub(super) fn write_status_only(&mut self) {
-        let status = self.calculate();
+        let status = self.calculate_status();
         self.write(status);
     }
 
     pub(super) fn write_rollout_status(&mut self) {
-        let mut status = self.calculate();
+        let mut status = self.calculate_status();
         let current = self.status_condition(PROGRESSING).cloned();
         let settled = status.replicas.unwrap_or_default() == status.updated_replicas.unwrap_or_default()
             && current.as_ref().and_then(|condition| condition.reason.as_deref()) == Some(NEW_SET_AVAILABLE);
@@ -113,10 +114,10 @@ impl Rollout<'_> {
             None => format!("Deployment \"{}\"", self.deployment.name()),
         };
         let before = self.deployment.status.clone().unwrap_or_default();
-        if complete(self.deployment, self.replicas, status) {
+        if is_rollout_complete(self.deployment, self.replicas, status) {
             let message = format!("{subject} has successfully progressed.");
             set_condition(status, PROGRESSING, "True", NEW_SET_AVAILABLE, message, self.now);
-        } else if progressing(&before, status) {
+        } else if has_progressed(&before, status) {
             let message = format!("{subject} is progressing.");
             let since = current
                 .filter(|condition| condition.status.as_deref() == Some("True"))
@@ -171,7 +172,7 @@ impl Rollout<'_> {
             if let Some(number) = self.revision.take() {
                 copy.metadata.annotations.get_or_insert_default().insert(super::REVISION.to_owned(), number);
             }
-            self.plan.ops.insert(0, Op::update_status(&copy).or_stale().or_denied());
+            self.plan.ops.insert(0, Op::update_status(&copy).tolerate_conflict().tolerate_denial());
         }
     }
 
@@ -185,14 +186,14 @@ impl Rollout<'_> {
     }
 }
 
-fn complete(deployment: &Deployment, replicas: i32, status: &DeploymentStatus) -> bool {
+fn is_rollout_complete(deployment: &Deployment, replicas: i32, status: &DeploymentStatus) -> bool {
     status.updated_replicas.unwrap_or_default() == replicas
         && status.replicas.unwrap_or_default() == replicas
         && status.available_replicas.unwrap_or_default() == replicas
         && status.observed_generation.unwrap_or_default() >= deployment.generation()
 }
 
-fn progressing(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
+fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
     let count = |count: Option<i32>| count.unwrap_or_default();
     let old = |status: &DeploymentStatus| count(status.replicas) - count(status.updated_replicas);
     count(after.updated_replicas) > count(before.updated_replicas)

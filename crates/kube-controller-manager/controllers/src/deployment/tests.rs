@@ -104,7 +104,7 @@ fn scaling_is_shared_out_by_size() {
 }
 
 #[test]
-fn one_active_set_takes_a_scale_alone() {
+fn a_single_active_replica_set_gets_all_replicas() {
     check(&deployment(5, rolling(json!(1), json!(0))), &[set("v2", 3, 3, 3)], &["up replica set web-v2 from 3 to 5"]);
 }
 
@@ -151,7 +151,7 @@ fn a_rollout_that_stands_still_times_out() {
 }
 
 #[test]
-fn a_vast_surge_is_no_limit() {
+fn a_huge_max_surge_means_no_limit() {
     for surge in [json!(i32::MAX), json!(format!("{}%", i64::MAX))] {
         check(
             &deployment(3, rolling(surge, json!(0))),
@@ -162,7 +162,7 @@ fn a_vast_surge_is_no_limit() {
 }
 
 #[test]
-fn a_vast_surge_is_not_filled_by_a_scaling() {
+fn scaling_does_not_use_up_a_huge_max_surge() {
     check(
         &deployment(4, rolling(json!(i32::MAX), json!(0))),
         &[set("v1", 3, 3, 3), set("v2", 3, 0, 3)],
@@ -186,5 +186,5 @@ fn a_refused_set_is_reported_until_it_is_there() {
 
 #[test]
 fn the_surge_stays_without_replicas() {
-    assert_eq!(limits(&deployment(0, rolling(json!(2), json!(1))), 0), (2, 0));
+    assert_eq!(surge_and_unavailable(&deployment(0, rolling(json!(2), json!(1))), 0), (2, 0));
 }

@@ -23,7 +23,7 @@ pub struct FailureBackoff {
 }
 
 impl FailureBackoff {
-    pub(super) fn note(&mut self, pods: &[Arc<Pod>], has_failed: impl Fn(&Pod) -> bool) {
+    pub(super) fn record(&mut self, pods: &[Arc<Pod>], has_failed: impl Fn(&Pod) -> bool) {
         let successes = pods.iter().filter(|pod| pods::is_succeeded(pod)).map(|pod| finished_at(pod));
         self.success = self.success.max(successes.max());
         let failed = pods.iter().filter(|pod| has_failed(pod));
@@ -59,13 +59,13 @@ mod tests {
     fn failures_count_when_their_pods_are_gone_until_a_success() {
         let mut failures = FailureBackoff::default();
         for (second, wait) in (1..).zip([10, 20, 40, 80, 160, 320, 600, 600, 600]) {
-            failures.note(&[ended("Failed", second)], pods::is_failed);
-            failures.note(&[ended("Failed", second)], pods::is_failed);
+            failures.record(&[ended("Failed", second)], pods::is_failed);
+            failures.record(&[ended("Failed", second)], pods::is_failed);
             assert_eq!(failures.backoff_until(), Some(at(second + wait)));
         }
         assert_eq!(failures.failures.len(), MAX_FAILURES);
-        failures.note(&[ended("Succeeded", 20)], pods::is_failed);
-        failures.note(&[ended("Failed", 9)], pods::is_failed);
+        failures.record(&[ended("Succeeded", 20)], pods::is_failed);
+        failures.record(&[ended("Failed", 9)], pods::is_failed);
         assert_eq!(failures.backoff_until(), None);
     }
 }

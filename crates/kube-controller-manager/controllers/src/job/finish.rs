@@ -12,12 +12,12 @@ use crate::plan::{Op, normal, reference, warning};
 use crate::pods;
 
 /// All reasons of the `Failed` condition.
-const FAILURES: [&str; 5] =
+const FAILURE_REASONS: [&str; 5] =
     ["BackoffLimitExceeded", "DeadlineExceeded", "PodFailurePolicy", "MaxFailedIndexesExceeded", "FailedIndexes"];
 
 impl JobSync<'_> {
-    pub(super) fn start(&mut self) {
-        if self.status.start_time.is_none() && !self.suspended() {
+    pub(super) fn set_start_time(&mut self) {
+        if self.status.start_time.is_none() && !self.is_suspended() {
             self.status.start_time = Some(time(self.now));
         }
     }
@@ -30,18 +30,18 @@ impl JobSync<'_> {
             // A suspended Job has no start time, but a finished Job must have one.
             self.status.start_time.get_or_insert_with(|| time(self.now));
             if self.condition("FailureTarget").is_some() {
-                self.fail_the_rest();
+                self.fail_remaining_pods();
             }
-            self.stop_all();
+            self.delete_active_pods();
             self.finish();
         } else if !self.job.deleting() {
-            self.note_suspension();
-            self.manage();
+            self.sync_suspension();
+            self.manage_pods();
         }
     }
 
     fn decide_outcome(&mut self) {
-        if let Some((reason, message)) = self.failure() {
+        if let Some((reason, message)) = self.failure_reason() {
             self.set_condition("FailureTarget", "True", reason, &message);
         } else if let Some(rule) = self.spec.success_policy.as_ref().and_then(|p| fulfilled(p, &self.succeeded_indexes))
         {
@@ -61,7 +61,7 @@ impl JobSync<'_> {
         }
     }
 
-    fn failure(&mut self) -> Option<(&'static str, String)> {
+    fn failure_reason(&mut self) -> Option<(&'static str, String)> {
         let mut pods = self.pods.iter().filter(|pod| !super::is_untracked_and_deleted(pod));
         let failing = pods.find_map(|pod| match self.failure_action(pod) {
             FailureAction::FailJob(why) => Some(why),
@@ -82,7 +82,7 @@ impl JobSync<'_> {
         let (Some(deadline), Some(start)) = (self.spec.active_deadline_seconds, &self.status.start_time) else {
             return None;
         };
-        if self.suspended() {
+        if self.is_suspended() {
             return None;
         }
         let at = after_seconds(start.0, deadline);
@@ -93,7 +93,7 @@ impl JobSync<'_> {
         None
     }
 
-    /// With `restartPolicy: OnFailure` the kubelet restarts containers in place; the restarts count.
+    /// Whether container restarts have reached the backoff limit. They count only with `restartPolicy: OnFailure`.
     fn restarted_too_often(&self, limit: i32) -> bool {
         let policy = self.spec.template.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
         if policy != Some("OnFailure") {
@@ -117,7 +117,7 @@ impl JobSync<'_> {
         if let Some(target) = self.condition("FailureTarget").cloned() {
             let (reason, message) = (target.reason.unwrap_or_default(), target.message.unwrap_or_default());
             self.set_condition("Failed", "True", &reason, &message);
-            let known = FAILURES.iter().find(|known| **known == reason).unwrap_or(&FAILURES[0]);
+            let known = FAILURE_REASONS.iter().find(|known| **known == reason).unwrap_or(&FAILURE_REASONS[0]);
             self.condition_event = Some(warning(&about, known, message));
         } else {
             // The start time may come from an earlier leader whose clock was ahead.
@@ -133,10 +133,10 @@ impl JobSync<'_> {
         }
     }
 
-    fn note_suspension(&mut self) {
+    fn sync_suspension(&mut self) {
         let about = reference(self.job);
         let known = self.status.conditions.iter().flatten().find(|c| c.type_ == "Suspended").map(|c| c.status.clone());
-        match (self.suspended(), known.as_deref()) {
+        match (self.is_suspended(), known.as_deref()) {
             (true, Some("True")) => {}
             (true, _) => {
                 self.set_condition("Suspended", "True", "JobSuspended", "Job suspended");
@@ -169,18 +169,18 @@ impl JobSync<'_> {
     /// deletions.
     pub(super) fn write(&mut self) {
         let later = std::mem::take(&mut self.plan.ops);
-        self.status.active = nonzero(super::size(self.active().count()));
+        self.status.active = nonzero(super::to_i32(self.active().count()));
         let ready = self.active().filter(|pod| pods::is_ready(pod)).count();
-        self.status.ready = Some(super::size(ready));
+        self.status.ready = Some(super::to_i32(ready));
         self.status.terminating = Some(self.terminating());
-        self.note_uncounted();
+        self.store_uncounted();
         let old = self.job.status.clone().unwrap_or_default();
         if old != self.status {
             let changed = Job { status: Some(self.status.clone()), ..self.job.clone() };
-            let mut op = Op::update_status(&changed).counted(super::metrics::progress(self.job, &changed));
+            let mut op = Op::update_status(&changed).with_samples(super::metrics::finished_samples(self.job, &changed));
             op.events.success = self.condition_event.take();
             // If an outcome cannot be stored, no pods are deleted for it: their failures could lead to another outcome.
-            self.plan.push(if self.is_outcome_decided() { op } else { op.or_denied() });
+            self.plan.push(if self.is_outcome_decided() { op } else { op.tolerate_denial() });
         }
         self.release_recorded();
         self.plan.ops.extend(later);

@@ -38,7 +38,7 @@ pub fn format(indexes: &BTreeSet<i32>) -> String {
     text.collect::<Vec<_>>().join(",")
 }
 
-pub fn of(pod: &Pod) -> Option<i32> {
+pub fn of_pod(pod: &Pod) -> Option<i32> {
     pod.annotation(COMPLETION_INDEX)?.parse().ok().filter(|index| *index >= 0)
 }
 

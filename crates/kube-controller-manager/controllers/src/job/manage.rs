@@ -1,4 +1,4 @@
-//! Starting and stopping a job's pods.
+//! Creates and deletes a Job's pods.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 
-use super::{COMPLETION_INDEX, JobSync, TRACKING_FINALIZER, indexes, size, untrack};
+use super::{COMPLETION_INDEX, JobSync, TRACKING_FINALIZER, indexes, remove_tracking_finalizer, to_i32};
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::JOB_PODS_CREATED;
 use crate::plan::{Guard, Op, Target};
@@ -16,26 +16,26 @@ use crate::pods;
 const MAX_CHANGES_PER_SYNC: usize = 500;
 /// The API server truncates a longer `generateName`, which would cut off the index.
 const MAX_GENERATE_NAME: usize = 58;
-/// After the n-th failure in a row the next pod waits 10 s * 2^(n-1), at most ten minutes.
+/// After the n-th consecutive failure, the next pod is delayed by 10 s * 2^(n-1), up to ten minutes.
 const BACKOFF_SECONDS: i64 = 10;
 const MAX_BACKOFF_SECONDS: i64 = 600;
 
 impl JobSync<'_> {
-    pub(super) fn manage(&mut self) {
-        if self.suspended() {
+    pub(super) fn manage_pods(&mut self) {
+        if self.is_suspended() {
             let active: Vec<Arc<Pod>> = self.active().take(MAX_CHANGES_PER_SYNC).cloned().collect();
             self.delete_uncounted(&active);
             return;
         }
         let active: Vec<Arc<Pod>> = self.active().cloned().collect();
-        let wanted = self.wanted(size(active.len()));
-        let surplus = self.surplus(&active, wanted);
+        let wanted = self.desired_active(to_i32(active.len()));
+        let surplus = self.surplus_pods(&active, wanted);
         if !surplus.is_empty() {
             self.delete_uncounted(&surplus);
             return;
         }
-        let waits_for_end = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
-        let occupied = size(active.len()) + if waits_for_end { self.terminating() } else { 0 };
+        let replaces_only_failed = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
+        let occupied = to_i32(active.len()) + if replaces_only_failed { self.terminating() } else { 0 };
         let missing = usize::try_from(wanted - occupied).unwrap_or_default().min(MAX_CHANGES_PER_SYNC);
         if missing == 0 || self.has_unrecorded {
             return;
@@ -48,10 +48,10 @@ impl JobSync<'_> {
             self.plan.requeue_at(at, self.now);
             return;
         }
-        let ops: Vec<Op> = if self.indexed() {
-            self.free_indexes().take(missing).map(|index| self.creation(Some(index), None)).collect()
+        let ops: Vec<Op> = if self.is_indexed() {
+            self.free_indexes().take(missing).map(|index| self.create_pod(Some(index), None)).collect()
         } else {
-            std::iter::repeat_n(self.creation(None, None), missing).collect()
+            std::iter::repeat_n(self.create_pod(None, None), missing).collect()
         };
         self.plan.ops.extend(ops);
     }
@@ -66,7 +66,7 @@ impl JobSync<'_> {
             .free_indexes()
             .take(missing)
             .filter(|index| due(index).is_none())
-            .map(|index| self.creation(Some(index), latest.get(&index).map(|pod| pod.as_ref())))
+            .map(|index| self.create_pod(Some(index), latest.get(&index).map(|pod| pod.as_ref())))
             .collect();
         self.plan.ops.extend(ops);
         if let Some(at) = next {
@@ -74,28 +74,29 @@ impl JobSync<'_> {
         }
     }
 
-    fn wanted(&self, active: i32) -> i32 {
+    fn desired_active(&self, active: i32) -> i32 {
         let parallelism = self.spec.parallelism.unwrap_or(1);
         match self.completions() {
             // In a work queue Job, the first success means that the work is done. Running pods may finish.
             None if self.succeeded() > 0 => active,
             None => parallelism,
             Some(completions) => {
-                (completions - self.succeeded() - size(self.failed_indexes.len())).clamp(0, parallelism)
+                (completions - self.succeeded() - to_i32(self.failed_indexes.len())).clamp(0, parallelism)
             }
         }
     }
 
     /// Returns the pods to delete: those with a duplicate or finished index, then those with the least progress.
-    fn surplus(&self, active: &[Arc<Pod>], wanted: i32) -> Vec<Arc<Pod>> {
+    fn surplus_pods(&self, active: &[Arc<Pod>], wanted: i32) -> Vec<Arc<Pod>> {
         let mut ranked: Vec<Arc<Pod>> = active.to_vec();
         ranked.sort_by_cached_key(|pod| progress_rank(pod));
         let mut surplus = Vec::new();
-        if self.indexed() {
+        if self.is_indexed() {
             let mut seen: BTreeSet<i32> = self.succeeded_indexes.union(&self.failed_indexes).copied().collect();
             let completions = self.completions().unwrap_or_default();
             // Iterate from the most to the least progress, so that the better of two duplicates stays.
-            let keep = |pod: &Arc<Pod>| indexes::of(pod).is_some_and(|index| index < completions && seen.insert(index));
+            let keep =
+                |pod: &Arc<Pod>| indexes::of_pod(pod).is_some_and(|index| index < completions && seen.insert(index));
             let kept: Vec<bool> = ranked.iter().rev().map(keep).collect();
             let (stay, go): (Vec<_>, Vec<_>) = ranked.into_iter().rev().zip(kept).partition(|(_, keep)| *keep);
             surplus.extend(go.into_iter().map(|(pod, _)| pod));
@@ -108,19 +109,19 @@ impl JobSync<'_> {
     }
 
     fn free_indexes(&self) -> impl Iterator<Item = i32> {
-        let waits_for_end = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
+        let replaces_only_failed = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
         let busy: BTreeSet<i32> = self
             .pods
             .iter()
-            .filter(|pod| pods::is_active(pod) || waits_for_end && pods::is_terminating(pod))
-            .filter_map(|pod| indexes::of(pod))
+            .filter(|pod| pods::is_active(pod) || replaces_only_failed && pods::is_terminating(pod))
+            .filter_map(|pod| indexes::of_pod(pod))
             .collect();
         let taken = [busy, self.succeeded_indexes.clone(), self.failed_indexes.clone()];
         let free = move |index: &i32| !taken.iter().any(|taken| taken.contains(index));
         (0..self.completions().unwrap_or_default()).filter(free)
     }
 
-    pub(super) fn stop_all(&mut self) {
+    pub(super) fn delete_active_pods(&mut self) {
         let active: Vec<Arc<Pod>> = self.active().take(MAX_CHANGES_PER_SYNC).cloned().collect();
         self.delete(&active);
     }
@@ -128,7 +129,7 @@ impl JobSync<'_> {
     /// Deletes pods without counting them as failed, by removing their finalizers first.
     fn delete_uncounted(&mut self, pods: &[Arc<Pod>]) {
         let tracked = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER));
-        self.plan.ops.extend(tracked.map(|pod| untrack(pod).independent()));
+        self.plan.ops.extend(tracked.map(|pod| remove_tracking_finalizer(pod).independent()));
         self.delete(pods);
     }
 
@@ -137,11 +138,11 @@ impl JobSync<'_> {
     }
 
     /// Creates one pod. `failed` is the pod that it replaces.
-    fn creation(&self, index: Option<i32>, failed: Option<&Pod>) -> Op {
+    fn create_pod(&self, index: Option<i32>, failed: Option<&Pod>) -> Op {
         let mut pod = pods::from_template(&self.spec.template, self.job);
         pod.metadata.finalizers.get_or_insert_default().push(TRACKING_FINALIZER.into());
         if let Some(index) = index {
-            give_index(&mut pod, self.job.name(), index);
+            set_completion_index(&mut pod, self.job.name(), index);
             self.annotate_failure_counts(&mut pod, failed);
         }
 
@@ -150,12 +151,12 @@ impl JobSync<'_> {
             (_, Some("Failed")) => "recreate_failed",
             _ => "recreate_terminating_or_failed",
         };
-        let made = JOB_PODS_CREATED.of(1).with("reason", reason);
+        let created = JOB_PODS_CREATED.of(1).with("reason", reason);
         // The pods of a deleted Job disappear uncounted, so a stale Job cache would run finished work again.
         pods::create(&pod, self.job)
             .guarded(Guard::Alive { target: Target::of(self.job), uid: self.job.uid().to_owned() })
-            .counted([made.clone().with("status", "succeeded")])
-            .else_counted([made.with("status", "failed")])
+            .with_samples([created.clone().with("status", "succeeded")])
+            .with_failure_samples([created.with("status", "failed")])
     }
 }
 
@@ -174,7 +175,7 @@ pub(super) fn backoff(last: Timestamp, failures: usize) -> Timestamp {
     after_seconds(last, delay.min(MAX_BACKOFF_SECONDS))
 }
 
-fn give_index(pod: &mut Pod, job: &str, index: i32) {
+fn set_completion_index(pod: &mut Pod, job: &str, index: i32) {
     let meta = &mut pod.metadata;
     meta.annotations.get_or_insert_default().insert(COMPLETION_INDEX.into(), index.to_string());
     meta.labels.get_or_insert_default().insert(COMPLETION_INDEX.into(), index.to_string());
@@ -201,7 +202,8 @@ fn index_variable() -> EnvVar {
     }
 }
 
-/// When the last container ended; for a pod that never ran, when it was deleted or created.
+/// Returns when the pod's last container terminated or, if none ran, when the pod became unready, was deleted or was
+/// created.
 pub(super) fn finished_at(pod: &Pod) -> Timestamp {
     let end = |container: &ContainerStatus| container.state.as_ref()?.terminated.as_ref()?.finished_at.clone();
     let ended = pod.status.as_ref().and_then(|status| {

@@ -5,41 +5,42 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{TRACKING_FINALIZER, finished_condition, other_manager};
+use super::{TRACKING_FINALIZER, external_manager, finished_condition};
 use crate::meta::Meta;
 use crate::metrics::{
-    JOB_FINALIZERS, JOB_INDEXES, JOB_PODS_FINISHED, JOB_SYNC_DURATION, JOB_SYNCS, JOBS_FINISHED, JOBS_OF_OTHERS, Sample,
+    EXTERNAL_JOBS, JOB_FINALIZERS, JOB_INDEXES, JOB_PODS_FINISHED, JOB_SYNC_DURATION, JOB_SYNCS, JOBS_FINISHED, Sample,
 };
 use crate::plan::{Op, Plan};
 use crate::pods;
 
-fn of_mode(sample: Sample, job: &Job) -> Sample {
+fn with_completion_mode(sample: Sample, job: &Job) -> Sample {
     let mode = job.spec.as_ref().and_then(|spec| spec.completion_mode.as_deref());
     sample.with("completion_mode", mode.unwrap_or("NonIndexed"))
 }
 
 /// Returns samples for the pods, indexes and Job that a status update records as finished.
-pub(super) fn progress(old: &Job, new: &Job) -> Vec<Sample> {
+pub(super) fn finished_samples(old: &Job, new: &Job) -> Vec<Sample> {
     let counts = |job: &Job| job.status.as_ref().map_or([0; 2], |of| [of.succeeded, of.failed].map(|n| n.unwrap_or(0)));
     let pods = ["succeeded", "failed"].into_iter().zip(counts(new).into_iter().zip(counts(old)));
     let pods = pods.filter(|(_, (is, was))| is > was);
-    let pods = pods.map(|(result, (is, was))| of_mode(JOB_PODS_FINISHED.of(is - was), new).with("result", result));
+    let pods = pods
+        .map(|(result, (is, was))| with_completion_mode(JOB_PODS_FINISHED.of(is - was), new).with("result", result));
     let job = finished_condition(new).map(|end| {
         let result = if end.type_ == "Complete" { "succeeded" } else { "failed" };
-        of_mode(JOBS_FINISHED.of(1), new)
+        with_completion_mode(JOBS_FINISHED.of(1), new)
             .with("reason", end.reason.as_deref().unwrap_or_default())
             .with("result", result)
     });
-    pods.chain(job).chain(indexes(old, new)).collect()
+    pods.chain(job).chain(finished_index_samples(old, new)).collect()
 }
 
-fn indexes(old: &Job, new: &Job) -> Vec<Sample> {
+fn finished_index_samples(old: &Job, new: &Job) -> Vec<Sample> {
     let counts = |job: &Job| {
         let texts = job
             .status
             .as_ref()
             .map_or([None; 2], |of| [&of.completed_indexes, &of.failed_indexes].map(Option::as_deref));
-        texts.map(|text| super::size(super::indexes::parse(text.unwrap_or_default(), i32::MAX).len()))
+        texts.map(|text| super::to_i32(super::indexes::parse(text.unwrap_or_default(), i32::MAX).len()))
     };
     let limit = if new.spec.as_ref().is_some_and(|spec| spec.backoff_limit_per_index.is_some()) {
         "perIndex"
@@ -62,15 +63,15 @@ pub fn sync(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample>
     };
     let result = if failed { "error" } else { "success" };
     let both = [JOB_SYNCS.of(1), JOB_SYNC_DURATION.of(took.as_secs_f64())];
-    both.map(|sample| of_mode(sample.with("action", action), job).with("result", result)).into()
+    both.map(|sample| with_completion_mode(sample.with("action", action), job).with("result", result)).into()
 }
 
 pub fn externally_managed(old: Option<&Job>, new: Option<&Job>) -> Vec<Sample> {
-    let manager = new.filter(|_| old.is_none()).and_then(other_manager);
-    Vec::from_iter(manager.map(|name| JOBS_OF_OTHERS.of(1).with("controller_name", name)))
+    let manager = new.filter(|_| old.is_none()).and_then(external_manager);
+    Vec::from_iter(manager.map(|name| EXTERNAL_JOBS.of(1).with("controller_name", name)))
 }
 
-pub fn finalizers(old: Option<&Pod>, new: Option<&Pod>) -> Vec<Sample> {
+pub fn finalizer_samples(old: Option<&Pod>, new: Option<&Pod>) -> Vec<Sample> {
     match [old, new].map(|pod| pod.is_some_and(|pod| pod.has_finalizer(TRACKING_FINALIZER) && pods::is_terminal(pod))) {
         [false, true] => vec![JOB_FINALIZERS.of(1).with("event", "add")],
         [true, false] => vec![JOB_FINALIZERS.of(1).with("event", "delete")],
@@ -95,6 +96,6 @@ mod tests {
             mode(JOB_PODS_FINISHED.of(2)).with("result", "succeeded"),
             mode(JOBS_FINISHED.of(1)).with("reason", "CompletionsReached").with("result", "succeeded"),
         ];
-        assert_eq!(progress(&job(old), &job(new)), expected);
+        assert_eq!(finished_samples(&job(old), &job(new)), expected);
     }
 }

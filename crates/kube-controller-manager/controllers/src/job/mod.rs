@@ -49,7 +49,7 @@ struct JobSync<'a> {
     /// The pods in `status.uncountedTerminatedPods`.
     uncounted_succeeded: BTreeSet<String>,
     uncounted_failed: BTreeSet<String>,
-    /// Indexes with a success, counted or not; empty unless the job is indexed.
+    /// The indexes that have a succeeded pod, whether or not it has been counted. Empty unless the Job is Indexed.
     succeeded_indexes: BTreeSet<i32>,
     /// Indexes that are not retried. Empty without `backoffLimitPerIndex`.
     failed_indexes: BTreeSet<i32>,
@@ -62,13 +62,13 @@ struct JobSync<'a> {
 
 pub fn plan(observed: &Observed, failures: &mut FailureBackoff, now: jiff::Timestamp) -> Plan {
     let (job, Some(spec)) = (observed.job, &observed.job.spec) else { return Plan::default() };
-    if other_manager(job).is_some() {
+    if external_manager(job).is_some() {
         return Plan::default();
     }
     if finished_condition(job).is_some() {
         let held = |pod: &&Arc<Pod>| pod.has_finalizer(TRACKING_FINALIZER) && pod.controlled_by(job.uid());
         return Plan {
-            ops: observed.pods.iter().filter(held).map(|pod| untrack(pod).independent()).collect(),
+            ops: observed.pods.iter().filter(held).map(|pod| remove_tracking_finalizer(pod).independent()).collect(),
             ..Plan::default()
         };
     }
@@ -76,36 +76,36 @@ pub fn plan(observed: &Observed, failures: &mut FailureBackoff, now: jiff::Times
         spec.selector.as_ref().is_some_and(|wanted| !selector::is_empty(wanted) && selector::matches(wanted, labels))
     });
     // Adoption comes first, because a terminated pod is counted only once the cache shows its finalizer.
-    if claimed.mine.iter().any(|pod| pod.controller().is_none()) {
+    if claimed.owned.iter().any(|pod| pod.controller().is_none()) {
         return Plan { ops: claimed.ops, ..Plan::default() };
     }
-    let mut view = JobSync::new(job, spec, claimed.mine, now);
-    failures.note(&view.pods, |pod| view.counts_as_failed(pod));
-    view.backoff_until = failures.backoff_until();
-    view.plan.ops.extend(claimed.ops);
-    view.start();
-    view.count_settled();
-    view.collect_terminated();
-    view.decide();
-    view.write();
-    view.plan
+    let mut sync = JobSync::new(job, spec, claimed.owned, now);
+    failures.record(&sync.pods, |pod| sync.counts_as_failed(pod));
+    sync.backoff_until = failures.backoff_until();
+    sync.plan.ops.extend(claimed.ops);
+    sync.set_start_time();
+    sync.count_finalized();
+    sync.collect_terminated();
+    sync.decide();
+    sync.write();
+    sync.plan
 }
 
-fn other_manager(job: &Job) -> Option<&str> {
+fn external_manager(job: &Job) -> Option<&str> {
     job.spec.as_ref()?.managed_by.as_deref().filter(|name| *name != "kubernetes.io/job-controller")
 }
 
 /// Removes the finalizer from a pod that no Job will count. `job` looks up a Job by name, and may find a recreated one.
-pub fn release_stray(pod: &Pod, job: impl FnOnce(&str) -> Option<Arc<Job>>) -> Option<Op> {
+pub fn remove_orphan_finalizer(pod: &Pod, job: impl FnOnce(&str) -> Option<Arc<Job>>) -> Option<Op> {
     if !pod.has_finalizer(TRACKING_FINALIZER) {
         return None;
     }
-    let Some(owner) = pod.controller() else { return Some(untrack(pod)) };
+    let Some(owner) = pod.controller() else { return Some(remove_tracking_finalizer(pod)) };
     let is_of_a_job = owner.kind == "Job" && owner.api_version == "batch/v1";
     (is_of_a_job && job(&owner.name).is_none_or(|job| job.uid() != owner.uid)).then(|| {
         let target = Target { kind: Kind::of::<Job>(), name: owner.name.clone(), ..Target::of(pod) };
         // The Job may not be in the cache yet.
-        untrack(pod).guarded(Guard::Absent { target, uid: owner.uid.clone() })
+        remove_tracking_finalizer(pod).guarded(Guard::Absent { target, uid: owner.uid.clone() })
     })
 }
 
@@ -114,7 +114,7 @@ fn is_untracked_and_deleted(pod: &Pod) -> bool {
     pod.deleting() && !pod.has_finalizer(TRACKING_FINALIZER)
 }
 
-fn untrack(pod: &Pod) -> Op {
+fn remove_tracking_finalizer(pod: &Pod) -> Op {
     let finalizers = pod.meta().finalizers.iter().flatten();
     let left: Vec<String> = finalizers.filter(|finalizer| *finalizer != TRACKING_FINALIZER).cloned().collect();
     Op::set_finalizers(pod, &left)
@@ -148,7 +148,7 @@ impl<'a> JobSync<'a> {
         }
     }
 
-    fn indexed(&self) -> bool {
+    fn is_indexed(&self) -> bool {
         self.spec.completion_mode.as_deref() == Some("Indexed")
     }
 
@@ -161,7 +161,7 @@ impl<'a> JobSync<'a> {
         self.condition("SuccessCriteriaMet").is_some() || self.condition("FailureTarget").is_some()
     }
 
-    fn suspended(&self) -> bool {
+    fn is_suspended(&self) -> bool {
         self.spec.suspend == Some(true)
     }
 
@@ -174,19 +174,19 @@ impl<'a> JobSync<'a> {
     }
 
     fn terminating(&self) -> i32 {
-        size(self.pods.iter().filter(|pod| pods::is_terminating(pod)).count())
+        to_i32(self.pods.iter().filter(|pod| pods::is_terminating(pod)).count())
     }
 
     /// Returns the number of succeeded pods, including uncounted ones.
     fn succeeded(&self) -> i32 {
-        if self.indexed() {
-            return size(self.succeeded_indexes.len());
+        if self.is_indexed() {
+            return to_i32(self.succeeded_indexes.len());
         }
-        self.status.succeeded.unwrap_or_default() + size(self.uncounted_succeeded.len())
+        self.status.succeeded.unwrap_or_default() + to_i32(self.uncounted_succeeded.len())
     }
 
     fn failed(&self) -> i32 {
-        self.status.failed.unwrap_or_default() + size(self.uncounted_failed.len())
+        self.status.failed.unwrap_or_default() + to_i32(self.uncounted_failed.len())
     }
 
     fn uncounted(&self) -> HashSet<&str> {
@@ -198,6 +198,6 @@ impl<'a> JobSync<'a> {
     }
 }
 
-fn size(count: usize) -> i32 {
+fn to_i32(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }

@@ -9,30 +9,30 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::manage::{backoff, finished_at};
 use super::policy::FailureAction;
-use super::{JobSync, TRACKING_FINALIZER, indexes, size};
+use super::{JobSync, TRACKING_FINALIZER, indexes, to_i32};
 use crate::meta::Meta;
 
-const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
-const IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
+const FAILURE_COUNT: &str = "batch.kubernetes.io/job-index-failure-count";
+const IGNORED_FAILURE_COUNT: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 
-fn count(pod: &Pod, annotation: &str) -> i32 {
+fn annotated_count(pod: &Pod, annotation: &str) -> i32 {
     pod.annotation(annotation).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 impl JobSync<'_> {
     /// Records the indexes that will not be retried.
-    pub(super) fn note_failed_indexes(&mut self) {
+    pub(super) fn record_failed_indexes(&mut self) {
         let Some(limit) = self.spec.backoff_limit_per_index else { return };
-        let over = |pod: &&Arc<Pod>| {
+        let is_exhausted = |pod: &&Arc<Pod>| {
             pod.has_finalizer(TRACKING_FINALIZER)
                 && self.counts_as_failed(pod)
                 && match self.failure_action(pod) {
                     FailureAction::FailIndex => true,
                     FailureAction::Ignore => false,
-                    FailureAction::Count | FailureAction::FailJob(_) => count(pod, FAILURES) >= limit,
+                    FailureAction::Count | FailureAction::FailJob(_) => annotated_count(pod, FAILURE_COUNT) >= limit,
                 }
         };
-        let failed: Vec<i32> = self.pods.iter().filter(over).filter_map(|pod| indexes::of(pod)).collect();
+        let failed: Vec<i32> = self.pods.iter().filter(is_exhausted).filter_map(|pod| indexes::of_pod(pod)).collect();
         let known = |index: &i32| Some(*index) < self.completions() && !self.succeeded_indexes.contains(index);
         let failed: Vec<i32> = failed.into_iter().filter(known).collect();
         self.failed_indexes.extend(failed);
@@ -43,7 +43,7 @@ impl JobSync<'_> {
 
     /// Returns the reason and message if failed indexes make the Job fail.
     pub(super) fn failure_of_indexes(&self) -> Option<(&'static str, String)> {
-        let failed = size(self.failed_indexes.len());
+        let failed = to_i32(self.failed_indexes.len());
         if self.spec.max_failed_indexes.is_some_and(|most| failed > most) {
             let why = "Job has exceeded the specified maximal number of failed indexes";
             return Some(("MaxFailedIndexesExceeded", why.to_owned()));
@@ -58,15 +58,15 @@ impl JobSync<'_> {
         if self.spec.backoff_limit_per_index.is_none() {
             return latest;
         }
-        let busy: HashSet<i32> = self.active().filter_map(|pod| indexes::of(pod)).collect();
-        let ended = |index: i32| {
+        let busy: HashSet<i32> = self.active().filter_map(|pod| indexes::of_pod(pod)).collect();
+        let is_finished = |index: i32| {
             Some(index) >= self.completions()
                 || self.succeeded_indexes.contains(&index)
                 || self.failed_indexes.contains(&index)
         };
-        let tries = |pod: &Pod| count(pod, FAILURES) + count(pod, IGNORED);
+        let tries = |pod: &Pod| annotated_count(pod, FAILURE_COUNT) + annotated_count(pod, IGNORED_FAILURE_COUNT);
         for pod in self.pods.iter().filter(|pod| self.counts_as_failed(pod)) {
-            let Some(index) = indexes::of(pod).filter(|index| !busy.contains(index) && !ended(*index)) else {
+            let Some(index) = indexes::of_pod(pod).filter(|index| !busy.contains(index) && !is_finished(*index)) else {
                 continue;
             };
             if latest.get(&index).is_none_or(|known| tries(known) <= tries(pod)) {
@@ -78,7 +78,7 @@ impl JobSync<'_> {
 
     /// Returns when the replacement of a failed pod may start.
     pub(super) fn retry_time(&self, failed: &Pod) -> Timestamp {
-        let tries = count(failed, FAILURES) + count(failed, IGNORED) + 1;
+        let tries = annotated_count(failed, FAILURE_COUNT) + annotated_count(failed, IGNORED_FAILURE_COUNT) + 1;
         backoff(finished_at(failed), usize::try_from(tries).unwrap_or_default())
     }
 
@@ -89,12 +89,15 @@ impl JobSync<'_> {
         }
         let before = failed.map_or((0, 0), |failed| {
             let ignored = self.failure_action(failed) == FailureAction::Ignore;
-            (count(failed, FAILURES) + i32::from(!ignored), count(failed, IGNORED) + i32::from(ignored))
+            (
+                annotated_count(failed, FAILURE_COUNT) + i32::from(!ignored),
+                annotated_count(failed, IGNORED_FAILURE_COUNT) + i32::from(ignored),
+            )
         });
         let annotations = pod.metadata.annotations.get_or_insert_default();
-        annotations.insert(FAILURES.to_owned(), before.0.to_string());
+        annotations.insert(FAILURE_COUNT.to_owned(), before.0.to_string());
         if before.1 > 0 {
-            annotations.insert(IGNORED.to_owned(), before.1.to_string());
+            annotations.insert(IGNORED_FAILURE_COUNT.to_owned(), before.1.to_string());
         }
     }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::batch::v1::{
 };
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use super::{indexes, size};
+use super::{indexes, to_i32};
 use crate::meta::Meta;
 use crate::metrics::{JOB_POLICY, Sample};
 use crate::pods;
@@ -28,7 +28,7 @@ pub(super) fn failure_action(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Fa
         return FailureAction::Count;
     }
     let rules = policy.into_iter().flat_map(|policy| policy.rules.iter().enumerate());
-    let matching = rules.filter_map(|(at, rule)| Some((at, rule, matched(rule, pod)?))).next();
+    let matching = rules.filter_map(|(at, rule)| Some((at, rule, match_rule(rule, pod)?))).next();
     let Some((at, rule, why)) = matching else { return FailureAction::Count };
     match rule.action.as_str() {
         "Ignore" => FailureAction::Ignore,
@@ -39,15 +39,15 @@ pub(super) fn failure_action(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Fa
 }
 
 /// Returns a metric sample if a rule matches the failed pod.
-pub(super) fn handled(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Option<Sample> {
-    let rule = policy.filter(|_| pods::is_failed(pod))?.rules.iter().find(|rule| matched(rule, pod).is_some())?;
+pub(super) fn policy_sample(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Option<Sample> {
+    let rule = policy.filter(|_| pods::is_failed(pod))?.rules.iter().find(|rule| match_rule(rule, pod).is_some())?;
     Some(JOB_POLICY.of(1).with("action", &rule.action))
 }
 
-fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
+fn match_rule(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     let (namespace, name) = (pod.namespace(), pod.name());
     if let Some(wanted) = &rule.on_exit_codes {
-        let (container, code) = exited(wanted, pod)?;
+        let (container, code) = matching_exit_code(wanted, pod)?;
         return Some(format!("Container {container} for pod {namespace}/{name} failed with exit code {code}"));
     }
     let known = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -60,7 +60,7 @@ fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     met.next().map(|condition| format!("Pod {namespace}/{name} has condition {}", condition.type_))
 }
 
-fn exited<'p>(wanted: &PodFailurePolicyOnExitCodesRequirement, pod: &'p Pod) -> Option<(&'p str, i32)> {
+fn matching_exit_code<'p>(wanted: &PodFailurePolicyOnExitCodesRequirement, pod: &'p Pod) -> Option<(&'p str, i32)> {
     let status = pod.status.as_ref()?;
     let all = status.container_statuses.iter().flatten().chain(status.init_container_statuses.iter().flatten());
     let code = |container: &ContainerStatus| Some(container.state.as_ref()?.terminated.as_ref()?.exit_code);
@@ -73,15 +73,15 @@ fn exited<'p>(wanted: &PodFailurePolicyOnExitCodesRequirement, pod: &'p Pod) -> 
     fitting.next()
 }
 
-/// The first rule that the succeeded indexes fulfil.
+/// Returns the position of the first rule that the succeeded indexes satisfy.
 pub(super) fn fulfilled(policy: &SuccessPolicy, succeeded: &BTreeSet<i32>) -> Option<usize> {
     policy.rules.iter().position(|rule| is_fulfilled(rule, succeeded))
 }
 
 fn is_fulfilled(rule: &SuccessPolicyRule, succeeded: &BTreeSet<i32>) -> bool {
     match (rule.succeeded_count, rule.succeeded_indexes.as_deref().map(indexes::ranges)) {
-        (Some(count), Some(named)) => size(named.flat_map(|range| succeeded.range(range)).count()) >= count,
-        (Some(count), None) => size(succeeded.len()) >= count,
+        (Some(count), Some(named)) => to_i32(named.flat_map(|range| succeeded.range(range)).count()) >= count,
+        (Some(count), None) => to_i32(succeeded.len()) >= count,
         (None, Some(named)) => named.flatten().all(|index| succeeded.contains(&index)),
         (None, None) => false,
     }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn enough_may_be_some() {
+    fn a_success_policy_can_require_only_some_indexes() {
         let check = |rule: Value, expected: bool| {
             let succeeded = BTreeSet::from([0, 2, 5]);
             assert_eq!(is_fulfilled(&object(rule.clone()), &succeeded), expected, "{rule}");

@@ -47,17 +47,17 @@ fn pods_are_created_only_while_the_job_exists() {
 
 /// The three steps of counting one success.
 #[test]
-fn a_success_is_noted_released_and_counted() {
+fn a_succeeded_pod_is_recorded_released_and_counted() {
     let first = run(&job(json!({"parallelism": 0}), json!({})), &[pod("a", "Succeeded", true)]);
     assert_eq!(writes(&first), ["patch pods/a"]);
-    let noted = status(&first).expect("written");
-    assert_eq!(noted["uncountedTerminatedPods"]["succeeded"], json!(["uid-a"]));
-    assert!(noted["succeeded"].is_null());
-    let repeated = run(&job(json!({"parallelism": 0}), noted.clone()), &[pod("a", "Succeeded", true)]);
+    let recorded = status(&first).expect("written");
+    assert_eq!(recorded["uncountedTerminatedPods"]["succeeded"], json!(["uid-a"]));
+    assert!(recorded["succeeded"].is_null());
+    let repeated = run(&job(json!({"parallelism": 0}), recorded.clone()), &[pod("a", "Succeeded", true)]);
     assert!(status(&repeated).is_none(), "nothing new to note");
     assert_eq!(writes(&repeated), ["patch pods/a"]);
     let counted =
-        status(&run(&job(json!({"parallelism": 0}), noted), &[pod("a", "Succeeded", false)])).expect("written");
+        status(&run(&job(json!({"parallelism": 0}), recorded), &[pod("a", "Succeeded", false)])).expect("written");
     assert_eq!(counted["succeeded"], 1);
     assert!(counted["uncountedTerminatedPods"]["succeeded"].is_null());
     let again = run(&job(json!({"parallelism": 0}), counted), &[pod("a", "Succeeded", false)]);
@@ -129,7 +129,7 @@ fn each_index_has_its_own_limit() {
 }
 
 #[test]
-fn an_index_that_waits_keeps_its_place() {
+fn an_index_in_backoff_keeps_its_parallelism_slot() {
     let mut recent = (*failed("a", 0, 0)).clone();
     (recent.status, recent.metadata.deletion_timestamp) = (None, Some(crate::meta::time(at(99_999))));
     let spec = json!({"completionMode": "Indexed", "completions": 9, "parallelism": 2, "backoffLimitPerIndex": 1});
@@ -157,7 +157,7 @@ fn a_policy_ends_a_job_early() {
 }
 
 #[test]
-fn a_deleted_pod_counts_for_its_index_unless_it_was_dismissed() {
+fn a_deleted_pod_counts_for_its_index_unless_it_was_surplus() {
     let spec = json!({"completionMode": "Indexed", "completions": 1, "backoffLimitPerIndex": 1});
     let deleted = |failures: i32, is_tracked: bool| {
         let mut pod = (*failed("a", 0, failures)).clone();
@@ -177,7 +177,7 @@ fn a_limit_that_is_lowered_counts() {
 }
 
 #[test]
-fn a_pod_that_is_deleted_is_followed_after_a_while() {
+fn a_deleted_pod_is_replaced_after_a_backoff() {
     let mut deleted = (*pod("a", "Running", true)).clone();
     deleted.metadata.deletion_timestamp = Some(crate::meta::time(at(99_999)));
     let plan = run(&job(json!({}), json!({})), &[Arc::new(deleted)]);
@@ -188,7 +188,7 @@ fn a_pod_that_is_deleted_is_followed_after_a_while() {
 }
 
 #[test]
-fn a_long_name_gives_way_to_the_index() {
+fn a_long_name_is_truncated_to_keep_the_index() {
     let mut long = job(json!({"completionMode": "Indexed", "parallelism": 1}), json!({}));
     long.metadata.name = Some("x".repeat(60));
     assert_eq!(writes(&run(&long, &[])), [format!("create pods/{}-0-", "x".repeat(55))]);
@@ -202,7 +202,7 @@ fn a_pod_is_released_when_its_job_uid_is_gone() {
             object(json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": uid, "controller": true}]))
         };
         pod.metadata.owner_references = owner.map(owners);
-        release_stray(&pod, |_| known.map(Arc::new)).is_some()
+        remove_orphan_finalizer(&pod, |_| known.map(Arc::new)).is_some()
     };
     let live = || Some(job(json!({}), json!({})));
     assert!(!is_released(Some("u"), live()));
@@ -234,7 +234,7 @@ fn a_pod_that_is_adopted_is_tracked_before_another_is_made() {
 
 #[test]
 fn an_index_that_is_cut_off_takes_its_failures_along() {
-    let spec = |size: i32| json!({"completionMode": "Indexed", "completions": size, "backoffLimitPerIndex": 0});
+    let spec = |to_i32: i32| json!({"completionMode": "Indexed", "completions": to_i32, "backoffLimitPerIndex": 0});
     let mut pods = [failed("a", 1, 0)];
     let shrunk = run(&job(spec(1), json!({})), &pods);
     assert_eq!(writes(&shrunk), ["patch pods/a", "create pods/j-0-"]);
@@ -255,7 +255,7 @@ fn a_job_that_is_being_deleted_holds_no_pod_and_keeps_its_deadline() {
 }
 
 #[test]
-fn the_pod_that_has_done_least_is_dismissed() {
+fn the_pod_with_the_least_progress_is_deleted() {
     let mut younger = pod("b", "Running", true);
     Arc::make_mut(&mut younger).metadata.creation_timestamp = Some(crate::meta::time(at(3600)));
     let one = || json!({"parallelism": 1});
@@ -271,7 +271,7 @@ fn a_pod_has_ended_when_its_sidecars_have() {
 }
 
 #[test]
-fn a_pod_that_cannot_be_dismissed_keeps_no_other_alive() {
+fn a_rejected_finalizer_removal_blocks_no_other_deletion() {
     let plan = run(&job(json!({"suspend": true}), json!({})), &[pod("a", "Running", true)]);
     assert!(plan.ops.iter().any(|op| op.target.name == "a" && !op.is_delete() && op.is_independent), "{plan:?}");
 }
@@ -280,11 +280,11 @@ fn a_pod_that_cannot_be_dismissed_keeps_no_other_alive() {
 fn a_denied_status_holds_up_only_the_counting() {
     let plan = run(&job(json!({"parallelism": 1}), json!({})), &[pod("a", "Succeeded", true)]);
     let [noting, release, creation] = &plan.ops[..] else { panic!("{plan:?}") };
-    assert!(noting.denied_is_ok && release.needs.contains(&noting.target) && creation.needs.is_empty());
+    assert!(noting.denied_is_ok && release.depends_on.contains(&noting.target) && creation.depends_on.is_empty());
 }
 
 #[test]
-fn a_finished_job_lets_each_pod_go_by_itself() {
+fn a_finished_job_releases_its_pods_independently() {
     let finished = job(json!({}), json!({"conditions": [{"type": "Complete", "status": "True"}]}));
     assert!(run(&finished, &[pod("a", "Succeeded", true)]).ops[0].is_independent);
 }

@@ -15,8 +15,8 @@ use jiff::Timestamp;
 /// The bounds of the time between two checks.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(3);
-/// A longer check counts as an outage. A longer pause between checks could have hidden one.
-pub const TOLERANCE: Duration = Duration::from_secs(5);
+/// A check that takes longer than this counts as a control plane outage. So may a longer pause between checks.
+pub const OUTAGE_THRESHOLD: Duration = Duration::from_secs(5);
 /// How soon after its deadline a node is synced again, to use the result of a check.
 const RESULT_DELAY: Duration = Duration::from_millis(100);
 /// After this many extensions without a heartbeat, a node gets no more, because the control plane may stay slow.
@@ -24,7 +24,7 @@ const MAX_EXTENSIONS: usize = 10;
 
 /// The recent checks, shared by all nodes.
 #[derive(Debug, Default)]
-pub struct Checks {
+pub struct LeaseChecks {
     is_running: bool,
     /// The start and end of the last completed check.
     last: Option<(Timestamp, Timestamp)>,
@@ -36,15 +36,15 @@ pub struct Checks {
     renewals: Option<(Timestamp, Timestamp)>,
 }
 
-impl Checks {
+impl LeaseChecks {
     /// Returns whether a node whose last heartbeat was `seen` has missed its deadline. Call it before reading the Lease.
-    pub fn confirms(&self, seen: Timestamp, grace: Duration) -> bool {
+    pub fn is_overdue(&self, seen: Timestamp, grace: Duration) -> bool {
         self.last.is_some_and(|(started, _)| started >= self.deadline(seen, grace))
             || self.renewals.is_some_and(|(first, last)| last >= add(seen.max(first), grace.saturating_mul(2)))
     }
 
     /// Records that any node's renewal arrived at `seen`. Calls may be out of order.
-    pub fn note_renewal(&mut self, seen: Timestamp, grace: Duration) {
+    pub fn record_renewal(&mut self, seen: Timestamp, grace: Duration) {
         let unbroken = self.renewals.filter(|(_, last)| seen.duration_since(*last).unsigned_abs() < grace);
         self.renewals = Some(unbroken.map_or((seen, seen), |(first, last)| (first, last.max(seen))));
     }
@@ -62,13 +62,13 @@ impl Checks {
     /// Records a completed check. `grace` is `--node-monitor-grace-period`.
     pub fn finish(&mut self, started: Timestamp, took: Duration, grace: Duration) {
         let ended = add(started, took);
-        let follows_pause = self.last.is_none_or(|(_, before)| started > add(before, TOLERANCE));
+        let follows_pause = self.last.is_none_or(|(_, before)| started > add(before, OUTAGE_THRESHOLD));
         (self.is_running, self.last) = (false, Some((started, ended)));
         // In case the clock was set back.
         self.extended_to = self.extended_to.min(add(ended, grace));
-        if took > TOLERANCE || follows_pause {
-            // After a pause, this delays no node whose checks began on time.
-            let extension = if took > TOLERANCE { grace } else { grace * 2 / 5 };
+        if took > OUTAGE_THRESHOLD || follows_pause {
+            // The shorter extension after a pause does not delay a node whose checks began on time.
+            let extension = if took > OUTAGE_THRESHOLD { grace } else { grace * 2 / 5 };
             self.extended_to = self.extended_to.max(add(ended, extension));
             self.extensions.push_back(ended);
             if self.extensions.len() > MAX_EXTENSIONS {
@@ -83,7 +83,7 @@ impl Checks {
         if now < halfway {
             return distance(halfway);
         }
-        // Past the deadline, the distance doubles with each try.
+        // After the deadline, the delay doubles with each retry.
         distance(self.deadline(seen, grace)).clamp(RESULT_DELAY, MAX_INTERVAL)
     }
 
@@ -107,8 +107,8 @@ mod tests {
     /// Returns the second at which a node that was last seen at 0 is confirmed unreachable. The controller runs from
     /// `from`, and `seconds` maps the start of a check to its duration.
     fn confirmed_at(from: i64, seconds: fn(i64) -> i64) -> i64 {
-        let (mut checks, mut now) = (Checks::default(), at(from));
-        while !checks.confirms(at(0), GRACE) {
+        let (mut checks, mut now) = (LeaseChecks::default(), at(from));
+        while !checks.is_overdue(at(0), GRACE) {
             assert!(now < at(1000), "never confirmed");
             let mut pause = checks.requeue_after(at(0), GRACE, now);
             if checks.start(at(0), GRACE, now) {
@@ -146,13 +146,13 @@ mod tests {
     #[test]
     fn renewals_of_other_nodes_replace_a_check_that_never_ends() {
         for (outage, expected) in [(0..0, 100), (20..300, 400)] {
-            let mut checks = Checks::default();
+            let mut checks = LeaseChecks::default();
             assert!(checks.start(at(0), GRACE, at(25)));
             let confirmed = (0..1000).step_by(10).find(|second| {
                 if !outage.contains(second) {
-                    checks.note_renewal(at(*second), GRACE);
+                    checks.record_renewal(at(*second), GRACE);
                 }
-                checks.confirms(at(0), GRACE)
+                checks.is_overdue(at(0), GRACE)
             });
             assert_eq!(confirmed, Some(expected));
         }

@@ -26,14 +26,14 @@ pub fn pod_name(set: &str, ordinal: i32) -> String {
     format!("{set}-{ordinal}")
 }
 
-/// The ordinal in a pod's name, if the pod's name is one of the set's.
+/// Returns the ordinal if the pod's name has the form `SET-ORDINAL`.
 pub fn ordinal_of(set: &str, pod: &str) -> Option<i32> {
     let digits = pod.strip_prefix(set)?.strip_prefix('-')?;
     let canonical = digits == "0" || !digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
     if canonical { digits.parse().ok() } else { None }
 }
 
-/// The pod of an ordinal, from the template of `revision`.
+/// Builds the pod of an ordinal from the template of `revision`.
 pub fn pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordinal: i32) -> Pod {
     let name = pod_name(set.name(), ordinal);
     let mut pod = pods::from_template(template, set);
@@ -51,7 +51,7 @@ pub fn pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordina
 }
 
 /// Restores the pod's name and index labels, by which Services select single pods.
-pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
+pub(super) fn repair_labels(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
     let labels = json!({POD_NAME_LABEL: pod.name(), POD_INDEX_LABEL: ordinal.to_string()});
     (pod.label(POD_NAME_LABEL) != Some(pod.name())).then(|| {
         let patch = json!({"metadata": {"uid": pod.uid(), "labels": labels}});

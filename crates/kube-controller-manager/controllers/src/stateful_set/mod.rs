@@ -62,21 +62,21 @@ pub fn plan(features: Features, observed: &Observed, can_expand: &dyn Fn(&str) -
     let history = claim(set, observed.revisions, |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(history.ops);
     let collisions = set.status.as_ref().and_then(|status| status.collision_count);
-    let Some(ensured) = revision::ensure(set, &spec.template, &history.mine, collisions, observed.name_taken) else {
+    let Some(ensured) = revision::ensure(set, &spec.template, &history.owned, collisions, observed.name_taken) else {
         return if set.deleting() { plan } else { raise_collision_count(set, plan) };
     };
     plan.ops.extend(ensured.op.filter(|_| !set.deleting()));
     let update = ensured.revision;
     let claimed = claim_members(set, spec, observed.pods, &mut plan);
-    let view = StatefulSetSync::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
-    view.write_status(features.version(), &claimed, &mut plan);
-    pods::await_availability(&claimed, view.min_ready_seconds(), now, &mut plan);
-    let live = |revision: &ControllerRevision| view.is_live(revision, &claimed);
+    let sync = StatefulSetSync::new(observed, spec, &claimed, current(set, &history.owned, &update), update, now);
+    sync.write_status(features.version(), &claimed, &mut plan);
+    pods::await_availability(&claimed, sync.min_ready_seconds(), now, &mut plan);
+    let live = |revision: &ControllerRevision| sync.is_live(revision, &claimed);
     let limit = spec.revision_history_limit.unwrap_or(10);
-    plan.ops.extend(revision::clean_up(&history.mine, &live, limit).into_iter().map(Op::independent));
+    plan.ops.extend(revision::clean_up(&history.owned, &live, limit).into_iter().map(Op::independent));
     if !set.deleting() {
-        view.step(&mut plan);
-        view.expand_claims(can_expand, &mut plan);
+        sync.sync_pods(&mut plan);
+        sync.expand_claims(can_expand, &mut plan);
     }
     plan
 }
@@ -88,7 +88,7 @@ fn claim_members(set: &StatefulSet, spec: &StatefulSetSpec, pods: &[Arc<Pod>], p
     plan.ops.extend(claim(set, &others, |_| false).ops);
     let claimed = claim(set, &members, |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(claimed.ops);
-    claimed.mine
+    claimed.owned
 }
 
 fn raise_collision_count(set: &StatefulSet, mut plan: Plan) -> Plan {
@@ -158,19 +158,21 @@ impl<'a> StatefulSetSync<'a> {
         }
     }
 
-    fn step(&self, plan: &mut Plan) {
-        self.own_claims(plan);
+    fn sync_pods(&self, plan: &mut Plan) {
+        self.update_pvc_owners(plan);
         let active_pods = self.replicas.iter().filter(|(_, pod)| pods::is_active(pod));
         plan.ops.extend(
-            active_pods.filter_map(|(ordinal, pod)| identity::repair(self.set, pod, *ordinal)).map(Op::or_denied),
+            active_pods
+                .filter_map(|(ordinal, pod)| identity::repair_labels(self.set, pod, *ordinal))
+                .map(Op::tolerate_denial),
         );
-        if self.fill(plan) && self.shrink(plan) {
-            self.roll(plan);
+        if self.create_replicas(plan) && self.scale_down(plan) {
+            self.rolling_update(plan);
         }
     }
 
     /// Creates missing pods and replaces finished ones. Returns whether scaling down may start.
-    fn fill(&self, plan: &mut Plan) -> bool {
+    fn create_replicas(&self, plan: &mut Plan) -> bool {
         for ordinal in identity::ordinals(self.spec) {
             let settled = match self.replicas.get(&ordinal) {
                 None if self.awaits_old_claims(ordinal, plan) => false,
@@ -182,13 +184,13 @@ impl<'a> StatefulSetSync<'a> {
                     Health::Finished => {
                         match rejected_pods::replacement_delayed_until(pod, self.now) {
                             Some(until) => plan.requeue_at(until, self.now),
-                            None => plan.push(self.deletion(pod).or_denied()),
+                            None => plan.push(self.delete_pod(pod).tolerate_denial()),
                         }
                         false
                     }
                     Health::NotReady if self.is_left_by_abandoned_rollout(ordinal, pod) => {
                         // The resourceVersion precondition keeps a pod that has become ready since it was cached.
-                        plan.push(Op { verb: Op::delete_unchanged(pod.as_ref()).verb, ..self.deletion(pod) });
+                        plan.push(Op { verb: Op::delete_unchanged(pod.as_ref()).verb, ..self.delete_pod(pod) });
                         false
                     }
                     Health::Terminating | Health::NotReady => {
@@ -207,7 +209,7 @@ impl<'a> StatefulSetSync<'a> {
     }
 
     /// Deletes the pods beyond the wanted ordinals, the highest first.
-    fn shrink(&self, plan: &mut Plan) -> bool {
+    fn scale_down(&self, plan: &mut Plan) -> bool {
         // The lowest unhealthy pod may be deleted although the set is not healthy, because it may be the cause.
         let unhealthy = |pod: &Arc<Pod>| self.health(pod) != Health::Available;
         let first_unhealthy =
@@ -223,7 +225,7 @@ impl<'a> StatefulSetSync<'a> {
             if self.ordered() && unhealthy(pod) && first_unhealthy != Some(pod.name()) {
                 return false;
             }
-            plan.push(self.deletion(pod));
+            plan.push(self.delete_pod(pod));
             if self.ordered() {
                 return false;
             }
@@ -231,7 +233,7 @@ impl<'a> StatefulSetSync<'a> {
         true
     }
 
-    fn deletion(&self, pod: &Pod) -> Op {
+    fn delete_pod(&self, pod: &Pod) -> Op {
         let about = reference(self.set);
         let subject = format!("delete Pod {} in StatefulSet {}", pod.name(), self.set.name());
         Op::delete(pod)
@@ -267,13 +269,13 @@ impl<'a> StatefulSetSync<'a> {
             let pod = identity::pod_name(self.set.name(), ordinal);
             let (what, whose) =
                 (format!("create Claim {}", claim.name()), format!("Pod {pod} in StatefulSet {}", self.set.name()));
-            let held_up = format!("create {whose} failed error: failed to create PVC {}: {{error}}", claim.name());
+            let pod_message = format!("create {whose} failed error: failed to create PVC {}: {{error}}", claim.name());
             plan.push(
                 Op::create(&claim)
-                    .or_exists()
+                    .tolerate_exists()
                     .on_success(normal(&about, "SuccessfulCreate", format!("{what} {whose} success")))
                     .on_failure(warning(&about, "FailedCreate", format!("{what} for {whose} failed error: {{error}}")))
-                    .on_failure(warning(&about, "FailedCreate", held_up)),
+                    .on_failure(warning(&about, "FailedCreate", pod_message)),
             );
         }
     }
@@ -295,10 +297,10 @@ impl<'a> StatefulSetSync<'a> {
         let ready = count(&running);
         let updated = count(&|pod| of(self.update.name(), pod));
         // While pods are missing, the remaining ones do not show that the rollout is complete.
-        let is_whole = replicas == self.spec.replicas.unwrap_or(1);
+        let has_all_replicas = replicas == self.spec.replicas.unwrap_or(1);
         // Before 1.37, `currentRevision` never advances with the OnDelete strategy.
-        let advances = self.rolls() || version >= Version::V1_37;
-        let settled = is_whole && updated == replicas && ready == replicas && advances && !self.set.deleting();
+        let advances = self.is_rolling() || version >= Version::V1_37;
+        let settled = has_all_replicas && updated == replicas && ready == replicas && advances && !self.set.deleting();
         let current_name = if settled { self.update.name() } else { self.current.name() };
         let available = count(&|pod| running(pod) && pods::is_available(pod, self.min_ready_seconds(), self.now));
         let status = StatefulSetStatus {
@@ -314,7 +316,7 @@ impl<'a> StatefulSetSync<'a> {
             conditions: self.set.status.as_ref().and_then(|status| status.conditions.clone()),
         };
         if self.set.status.as_ref() != Some(&status) {
-            plan.push(Op::update_status(&StatefulSet { status: Some(status), ..self.set.clone() }).or_denied());
+            plan.push(Op::update_status(&StatefulSet { status: Some(status), ..self.set.clone() }).tolerate_denial());
         }
     }
 }

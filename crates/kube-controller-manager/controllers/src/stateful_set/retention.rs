@@ -10,19 +10,19 @@ use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 
 impl StatefulSetSync<'_> {
     /// Updates the PVCs' owner references. This must precede any pod deletion.
-    pub(super) fn own_claims(&self, plan: &mut Plan) {
+    pub(super) fn update_pvc_owners(&self, plan: &mut Plan) {
         let may_shrink = self.may_shrink();
         for template in self.spec.volume_claim_templates.iter().flatten() {
             let prefix = format!("{}-{}", template.name(), self.set.name());
             for claim in self.claims.values().filter(|claim| !claim.deleting()) {
                 let Some(ordinal) = identity::ordinal_of(&prefix, claim.name()) else { continue };
-                plan.ops.extend(self.own(claim, ordinal, may_shrink));
-                plan.events.extend(self.conflict(claim, ordinal));
+                plan.ops.extend(self.update_pvc_owner(claim, ordinal, may_shrink));
+                plan.events.extend(self.owner_conflict_event(claim, ordinal));
             }
         }
     }
 
-    fn own(&self, claim: &PersistentVolumeClaim, ordinal: i32, may_shrink: bool) -> Option<Op> {
+    fn update_pvc_owner(&self, claim: &PersistentVolumeClaim, ordinal: i32, may_shrink: bool) -> Option<Op> {
         let pod = self.replicas.get(&ordinal).or(self.condemned.get(&ordinal));
         let is_ours =
             |owner: &OwnerReference| owner.uid == self.set.uid() || pod.is_some_and(|pod| owner.uid == pod.uid());
@@ -30,10 +30,11 @@ impl StatefulSetSync<'_> {
             claim.meta().owner_references.iter().flatten().cloned().partition(is_ours);
         // Without a pod or an owner reference, only the name links a PVC to this StatefulSet, which is not enough.
         let may_own = (pod.is_some() || !ours.is_empty()) && owners.iter().all(|owner| owner.controller != Some(true));
-        // While scaling down is blocked, a pod that is deleted for another reason must not take its PVC with it.
+        // While a scale-down is blocked, the pod must not own its PVC: deleting the pod for another reason would delete
+        // the PVC too.
         let is_due = may_shrink || ours.iter().any(|owner| owner.kind == "Pod");
         let condemned = self.condemned.get(&ordinal).filter(|_| is_due);
-        let wanted = self.owner(condemned.map(|pod| pod.as_ref())).filter(|_| may_own);
+        let wanted = self.desired_owner(condemned.map(|pod| pod.as_ref())).filter(|_| may_own);
         let is_same_owner = ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid));
         if is_same_owner && ours.iter().all(|owner| owner.controller == Some(true)) {
             return None;
@@ -65,10 +66,10 @@ impl StatefulSetSync<'_> {
     }
 
     /// Warns if another controller owns the PVC. The typo in the message is upstream's.
-    fn conflict(&self, claim: &PersistentVolumeClaim, ordinal: i32) -> Option<Event> {
+    fn owner_conflict_event(&self, claim: &PersistentVolumeClaim, ordinal: i32) -> Option<Event> {
         let pod = self.replicas.get(&ordinal).or(self.condemned.get(&ordinal))?;
         claim.controller().filter(|owner| owner.name != self.set.name() && owner.name != pod.name())?;
-        self.owner(Some(pod))?;
+        self.desired_owner(Some(pod))?;
         let message = format!(
             "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, the retention policy is \
              ignored for this claim",
@@ -77,7 +78,7 @@ impl StatefulSetSync<'_> {
         Some(warning(&reference(self.set), "ConflictingController", message))
     }
 
-    fn owner(&self, condemned: Option<&Pod>) -> Option<OwnerReference> {
+    fn desired_owner(&self, condemned: Option<&Pod>) -> Option<OwnerReference> {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref()?;
         let deletes = |when: &Option<String>| when.as_deref() == Some("Delete");
         match condemned {
@@ -89,17 +90,17 @@ impl StatefulSetSync<'_> {
     /// Whether a new pod must wait, because its PVC is terminating or will be deleted with the previous pod.
     pub(super) fn awaits_old_claims(&self, ordinal: i32, plan: &mut Plan) -> bool {
         let pod = identity::pod_name(self.set.name(), ordinal);
-        let is_going = |claim: &PersistentVolumeClaim| {
+        let is_being_deleted = |claim: &PersistentVolumeClaim| {
             let mut owners = claim.meta().owner_references.iter().flatten();
             claim.deleting() || owners.any(|owner| owner.kind == "Pod" && owner.name == pod)
         };
         let names = self.spec.volume_claim_templates.iter().flatten().map(|of| format!("{}-{pod}", of.name()));
-        let going = names.filter_map(|name| self.claims.get(&*name)).find(|claim| is_going(claim));
-        if let Some(claim) = going.filter(|claim| claim.deleting()) {
+        let blocking = names.filter_map(|name| self.claims.get(&*name)).find(|claim| is_being_deleted(claim));
+        if let Some(claim) = blocking.filter(|claim| claim.deleting()) {
             let (set, claim) = (self.set.name(), claim.name());
             let message = format!("create Pod {pod} in StatefulSet {set} failed error: pvc {claim} is being deleted");
             plan.events.push(warning(&reference(self.set), "FailedCreate", message));
         }
-        going.is_some()
+        blocking.is_some()
     }
 }

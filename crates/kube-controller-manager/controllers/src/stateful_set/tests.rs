@@ -67,7 +67,7 @@ fn updates_go_from_the_top_down_to_the_partition() {
 }
 
 #[test]
-fn pods_that_serve_and_are_not_available_yet_do_not_all_go_at_once() {
+fn ready_but_unavailable_pods_are_not_all_replaced_at_once() {
     let old = [(0, "Running", true, "old"), (1, "Running", true, "old")];
     check(json!({"replicas": 2, "podManagementPolicy": "Parallel", "minReadySeconds": 2000}), &old, &[]);
 }
@@ -97,7 +97,7 @@ fn pods_have_names_of_their_own() {
 }
 
 #[test]
-fn creating_is_announced() {
+fn creations_emit_events() {
     let set: StatefulSet = object(json!({
         "metadata": {"name": "db", "namespace": "ns", "uid": "u"},
         "spec": {"selector": {"matchLabels": {"app": "db"}}, "serviceName": "db", "replicas": 1,
@@ -109,7 +109,7 @@ fn creating_is_announced() {
 }
 
 #[test]
-fn claims_are_owned_by_what_they_go_with() {
+fn pvc_owners_follow_the_retention_policy() {
     // Checks the owner UID of ordinal 0's PVC before and after the sync, and the other writes.
     let check = |[deleted, scaled]: [&str; 2], replicas: i32, has_pod: bool, before: &str, expected: &[&str]| {
         let spec = json!({"replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
@@ -151,7 +151,7 @@ fn a_claim_is_not_tied_to_its_pod_before_the_set_may_shrink() {
 }
 
 #[test]
-fn a_set_that_cannot_shrink_still_lets_go_of_a_claim_that_is_to_be_retained() {
+fn a_blocked_scale_down_still_disowns_a_retained_pvc() {
     let spec = json!({"replicas": 1, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Delete"}});
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u", "controller": true});
@@ -163,7 +163,7 @@ fn a_set_that_cannot_shrink_still_lets_go_of_a_claim_that_is_to_be_retained() {
 }
 
 #[test]
-fn pods_that_do_not_serve_are_replaced_in_turn_too() {
+fn unready_pods_are_also_replaced_within_max_unavailable() {
     let spec = || json!({"replicas": 2, "podManagementPolicy": "Parallel"});
     check(spec(), &[(0, "Running", false, "old"), (1, "Running", false, "old")], &["delete pods/db-1"]);
     check(spec(), &[(0, "Running", false, "old"), (1, "Running", false, "new")], &[]);
@@ -186,9 +186,9 @@ fn a_set_without_its_pods_has_not_been_updated() {
 }
 
 #[test]
-fn a_pod_gets_its_name_back() {
+fn the_pod_name_label_is_restored() {
     let repaired = |labels| {
-        identity::repair(&StatefulSet::default(), &crate::testing::pod("db-0", "u", labels, "Running", true), 0)
+        identity::repair_labels(&StatefulSet::default(), &crate::testing::pod("db-0", "u", labels, "Running", true), 0)
     };
     assert!(repaired(json!({})).is_some() && repaired(json!({"statefulset.kubernetes.io/pod-name": "db-0"})).is_none());
 }
@@ -264,7 +264,7 @@ fn a_claim_that_cannot_be_owned_holds_up_only_its_own_pod() {
     let plan = run(spec, &[(0, "Running", true, "new")], &[claim]);
     let [owning, deletion] =
         ["d-db-0", "db-0"].map(|name| plan.ops.iter().rfind(|op| op.target.name == name).expect("a write"));
-    assert!(owning.is_independent && deletion.needs.contains(&owning.target), "{plan:?}");
+    assert!(owning.is_independent && deletion.depends_on.contains(&owning.target), "{plan:?}");
 }
 
 #[test]

@@ -18,18 +18,18 @@ pub fn max_unavailable(spec: &StatefulSetSpec) -> usize {
 }
 
 impl StatefulSetSync<'_> {
-    pub(super) fn rolls(&self) -> bool {
+    pub(super) fn is_rolling(&self) -> bool {
         self.spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete")
     }
 
-    fn rolling(&self) -> RollingUpdateStatefulSetStrategy {
+    fn rolling_strategy(&self) -> RollingUpdateStatefulSetStrategy {
         let strategy = self.spec.update_strategy.as_ref();
         strategy.and_then(|strategy| strategy.rolling_update.clone()).unwrap_or_default()
     }
 
     /// The lowest ordinal that gets the new template.
     fn first_updated(&self) -> i32 {
-        identity::ordinals(self.spec).start.saturating_add(self.rolling().partition.unwrap_or_default())
+        identity::ordinals(self.spec).start.saturating_add(self.rolling_strategy().partition.unwrap_or_default())
     }
 
     /// Without `rollingUpdate`, the lowest ordinals are recreated at the current revision, as many as now have it. A
@@ -43,7 +43,7 @@ impl StatefulSetSync<'_> {
 
     /// Builds the pod of an ordinal. Below the partition, it gets the current revision instead of the update revision.
     pub(super) fn pod_for(&self, ordinal: i32) -> Pod {
-        let old = self.rolls() && (ordinal < self.first_updated() || self.stays_at_current_revision(ordinal));
+        let old = self.is_rolling() && (ordinal < self.first_updated() || self.stays_at_current_revision(ordinal));
         let template = if old { revision::template_of(&self.current) } else { None };
         match template {
             Some(template) => identity::pod(self.set, &template, self.current.name(), ordinal),
@@ -51,19 +51,19 @@ impl StatefulSetSync<'_> {
         }
     }
 
-    pub(super) fn roll(&self, plan: &mut Plan) {
-        if !self.rolls() {
+    pub(super) fn rolling_update(&self, plan: &mut Plan) {
+        if !self.is_rolling() {
             return;
         }
-        let broken = |pod: &Pod| self.health(pod) != Health::Available;
+        let is_unavailable = |pod: &Pod| self.health(pod) != Health::Available;
         // Pods below the partition count as unavailable only if `maxUnavailable` is set.
         let all = identity::ordinals(self.spec);
-        let first = if self.rolling().max_unavailable.is_some() { all.start } else { self.first_updated() };
+        let first = if self.rolling_strategy().max_unavailable.is_some() { all.start } else { self.first_updated() };
         let counted = || self.replicas.range(first..).map(|(_, pod)| pod);
-        let unavailable = counted().filter(|pod| broken(pod)).count();
+        let unavailable = counted().filter(|pod| is_unavailable(pod)).count();
         let missing = (first..all.end).len() - counted().count();
         let mut room = max_unavailable(self.spec).saturating_sub(unavailable + missing);
-        let is_under_way = |pod: &&&Arc<Pod>| pod.deleting() || (self.is_updated(pod) && broken(pod));
+        let is_under_way = |pod: &&&Arc<Pod>| pod.deleting() || (self.is_updated(pod) && is_unavailable(pod));
         let under_way = missing + counted().filter(is_under_way).count();
         let serves = |pod: &Pod| matches!(self.health(pod), Health::Ready | Health::Available);
         let rolled = self.replicas.range(self.first_updated()..).rev().map(|(_, pod)| pod);
@@ -78,12 +78,12 @@ impl StatefulSetSync<'_> {
                 }
                 room -= 1;
             }
-            plan.push(self.deletion(pod));
+            plan.push(self.delete_pod(pod));
         }
     }
 
     /// Whether the unready pod that blocks an ordered set should be replaced, because its template was undone or
-    /// superseded. Upstream waits for it indefinitely. Parallel sets replace such pods in [`Self::roll`].
+    /// superseded. Upstream waits for it indefinitely. Parallel sets replace such pods in [`Self::rolling_update`].
     pub(super) fn is_left_by_abandoned_rollout(&self, ordinal: i32, pod: &Pod) -> bool {
         let (current, update) = (self.current.name(), self.update.name());
         let is_abandoned = pod.label(HASH_LABEL).is_some_and(|revision| revision != current && revision != update);
@@ -91,7 +91,7 @@ impl StatefulSetSync<'_> {
         let is_failing = |other: &&Arc<Pod>| self.is_updated(other) && self.health(other) != Health::Available;
         is_abandoned
             && self.ordered()
-            && self.rolls()
+            && self.is_rolling()
             && ordinal >= self.first_updated()
             && (current == update || !self.replicas.values().any(is_failing))
     }

@@ -92,10 +92,10 @@ fn start(migration: &Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
     let (mut plan, mut migration) = (Plan::default(), migration.clone());
     // A checkpoint that someone else has set may be older than the CRD's storage version.
     if let Some(crd) = crd.filter(|_| checkpoint(&migration).is_none()) {
-        let status = crd_status(crd, ["True", "MigrationRunning", &marker(&migration)], now);
+        let status = crd_status(crd, ["True", "MigrationRunning", &running_message(&migration)], now);
         plan.push(patch_crd(crd, &status));
     }
-    set(&mut migration, [RUNNING, "True", "MigrationRunning", "The migration is running"], now);
+    set_condition(&mut migration, [RUNNING, "True", "MigrationRunning", "The migration is running"], now);
     plan.push(Op::update_status(&migration));
     plan
 }
@@ -109,24 +109,24 @@ pub fn record_checkpoint(migration: &Migration, resource_version: u64) -> Plan {
 
 /// Reports how many objects are done, and an error that will be retried.
 pub fn progress(migration: &Migration, processed: usize, error: Option<&str>, now: Timestamp) -> Plan {
-    let retry = error.map(|error| format!("; retrying after an error: {}", shortened(error))).unwrap_or_default();
+    let retry = error.map(|error| format!("; retrying after an error: {}", truncate_error(error))).unwrap_or_default();
     let message = format!("The migration is running: {processed} objects processed{retry}");
-    let mut shown = migration.clone();
-    set(&mut shown, [RUNNING, "True", "MigrationRunning", &message], now);
-    Plan { ops: Vec::from_iter((shown != *migration).then(|| Op::update_status(&shown))), ..Plan::default() }
+    let mut updated = migration.clone();
+    set_condition(&mut updated, [RUNNING, "True", "MigrationRunning", &message], now);
+    Plan { ops: Vec::from_iter((updated != *migration).then(|| Op::update_status(&updated))), ..Plan::default() }
 }
 
 /// Ends a migration whose objects have all been rewritten.
 pub fn succeed(migration: &Migration, crd: Option<&Value>, processed: usize, now: Timestamp) -> Plan {
     let (mut migration, message) = (migration.clone(), format!("{processed} objects processed"));
-    set(&mut migration, [SUCCEEDED, "True", "StorageVersionMigrationSucceeded", &message], now);
+    set_condition(&mut migration, [SUCCEEDED, "True", "StorageVersionMigrationSucceeded", &message], now);
     finish(migration, crd, now)
 }
 
 /// Ends a migration after an error that a retry would not fix.
 pub fn fail(migration: &Migration, crd: Option<&Value>, error: &str, now: Timestamp) -> Plan {
     let mut migration = migration.clone();
-    set(&mut migration, [FAILED, "True", "StorageVersionMigrationFailed", &shortened(error)], now);
+    set_condition(&mut migration, [FAILED, "True", "StorageVersionMigrationFailed", &truncate_error(error)], now);
     finish(migration, crd, now)
 }
 
@@ -143,7 +143,7 @@ fn finish(mut migration: Migration, crd: Option<&Value>, now: Timestamp) -> Plan
     let mut plan = Plan::default();
     let succeeded = Some(&migration).filter(|it| true_condition(it, SUCCEEDED).is_some());
     plan.ops.extend(crd.and_then(|crd| release_crd(crd, succeeded, now)));
-    set(&mut migration, [RUNNING, "False", "MigrationCompleted", "Migration completed"], now);
+    set_condition(&mut migration, [RUNNING, "False", "MigrationCompleted", "Migration completed"], now);
     plan.push(Op::update_status(&migration));
     plan
 }
@@ -154,7 +154,8 @@ fn release_crd(crd: &Value, succeeded: Option<&Migration>, now: Timestamp) -> Op
     let Some(migration) = succeeded else {
         return Some(patch_crd(crd, &crd_status(crd, ["False", "MigrationFailed", "The migration has failed"], now)));
     };
-    let is_unchanged = marked["observedGeneration"] == meta::generation(crd) && marked["message"] == marker(migration);
+    let is_unchanged =
+        marked["observedGeneration"] == meta::generation(crd) && marked["message"] == running_message(migration);
     let storage = storage_version(crd).filter(|_| is_unchanged);
     let message = match storage {
         Some(_) => "The migration has succeeded and the stored versions have been updated",
@@ -170,7 +171,7 @@ fn release_crd(crd: &Value, succeeded: Option<&Migration>, now: Timestamp) -> Op
 }
 
 /// The message that ties a CRD's condition to one migration.
-fn marker(migration: &Migration) -> String {
+fn running_message(migration: &Migration) -> String {
     format!("Migration {} is running", migration.name())
 }
 
@@ -198,7 +199,7 @@ fn true_condition<'a>(migration: &'a Migration, type_: &str) -> Option<&'a Condi
     migration.status.as_ref()?.conditions.iter().flatten().find(|it| it.type_ == type_ && it.status == "True")
 }
 
-fn set(migration: &mut Migration, [type_, status, reason, message]: [&str; 4], now: Timestamp) {
+fn set_condition(migration: &mut Migration, [type_, status, reason, message]: [&str; 4], now: Timestamp) {
     let conditions = migration.status.get_or_insert_default().conditions.get_or_insert_default();
     let mut new = Condition {
         type_: type_.to_owned(),
@@ -215,7 +216,7 @@ fn set(migration: &mut Migration, [type_, status, reason, message]: [&str; 4], n
     *old = new;
 }
 
-fn shortened(error: &str) -> String {
+fn truncate_error(error: &str) -> String {
     error.chars().take(MAX_ERROR_CHARS).collect()
 }
 

@@ -98,6 +98,6 @@ fn an_unknown_resource_fails_after_a_minute() {
 
 #[test]
 fn the_same_progress_is_written_once() {
-    let shown = written(&progress(&started().0, 500, Some("timeout"), at(20)).ops[0]);
-    assert!(progress(&shown, 500, Some("timeout"), at(30)).is_empty());
+    let updated = written(&progress(&started().0, 500, Some("timeout"), at(20)).ops[0]);
+    assert!(progress(&updated, 500, Some("timeout"), at(30)).is_empty());
 }

@@ -27,7 +27,7 @@ use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning
 use crate::pods;
 
 /// The Node annotation by which a kubelet leaves attaching to this controller.
-const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const MANAGED_ANNOTATION: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// The Node annotation with the comma-separated UIDs of the VolumeAttachments that are to be deleted.
 const DETACHING: &str = "volumes.coxswain.io/detaching";
 /// The taint by which an administrator confirms that a node is shut down.
@@ -39,8 +39,8 @@ const ATTACH_SECONDS: i64 = 2 * 60;
 /// How long an unfinished attachment stays after its driver stops requiring one, in case a starting pod depends on it.
 const OBSOLETE_SECONDS: i64 = 60;
 /// The prefix of the unique names of CSI volumes.
-const CSI: &str = "kubernetes.io/csi/";
-const FAILED: &str = "FailedAttachVolume";
+const CSI_PREFIX: &str = "kubernetes.io/csi/";
+const FAILED_ATTACH_REASON: &str = "FailedAttachVolume";
 
 /// Lookups in the informer caches.
 pub trait Cluster {
@@ -53,7 +53,7 @@ pub trait Cluster {
 
 /// The detach state of a node's attachments, by UID. The caller keeps it between syncs.
 #[derive(Default)]
-pub struct Unneeded {
+pub struct DetachState {
     /// When each attachment stopped being needed.
     since: HashMap<String, Timestamp>,
     /// Attachments whose deletion was requested while there was no Node to record that on.
@@ -61,7 +61,7 @@ pub struct Unneeded {
     forced: Vec<String>,
 }
 
-impl Unneeded {
+impl DetachState {
     pub fn is_empty(&self) -> bool {
         self.since.is_empty() && self.leaving.is_empty()
     }
@@ -116,7 +116,7 @@ fn all_volumes(pod: &Pod, cluster: &impl Cluster) -> impl Iterator<Item = Arc<Pe
     volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).chain(inline_volumes(pod))
 }
 
-fn csi(volume: &PersistentVolume) -> Option<Cow<'_, CSIPersistentVolumeSource>> {
+fn csi_source(volume: &PersistentVolume) -> Option<Cow<'_, CSIPersistentVolumeSource>> {
     csi_translation::source(volume).ok()?
 }
 
@@ -131,17 +131,17 @@ fn source_name(of: &VolumeAttachment) -> &str {
 
 /// Returns the volume's name in the Node status. Several PVs can have the same one.
 pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
-    csi(volume).map(|csi| format!("{CSI}{}^{}", csi.driver, csi.volume_handle))
+    csi_source(volume).map(|csi| format!("{CSI_PREFIX}{}^{}", csi.driver, csi.volume_handle))
 }
 
 /// The volumes that the pods of a node need attached, by their unique names, with these pods.
 type Needed = BTreeMap<String, Vec<Arc<Pod>>>;
 
-fn needed(node: &str, cluster: &impl Cluster) -> Needed {
+fn needed_volumes(node: &str, cluster: &impl Cluster) -> Needed {
     let mut needed = Needed::new();
     let pods = cluster.pods_on(node);
     let is_attached = |volume: &Arc<PersistentVolume>| {
-        let driver = csi(volume).and_then(|csi| cluster.driver(&csi.driver));
+        let driver = csi_source(volume).and_then(|csi| cluster.driver(&csi.driver));
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
     };
     for pod in pods.iter().filter(|pod| needs_volumes(pod)) {
@@ -161,12 +161,12 @@ fn in_use(node: &Node) -> impl Iterator<Item = &str> {
     node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).map(String::as_str)
 }
 
-fn listed(node: &Node) -> impl Iterator<Item = &str> {
+fn attached_in_status(node: &Node) -> impl Iterator<Item = &str> {
     node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).map(|volume| &*volume.name)
 }
 
 /// A node, which may have been deleted, and its VolumeAttachments.
-pub struct AtNode<'a> {
+pub struct NodeAttachments<'a> {
     pub name: &'a str,
     pub attachments: &'a [Arc<VolumeAttachment>],
     /// Whether a volume is force-detached after a timeout if the node does not report it as unmounted.
@@ -174,7 +174,7 @@ pub struct AtNode<'a> {
 }
 
 /// A VolumeAttachment of this controller, and what its node says about the volume.
-struct Attached<'a> {
+struct AttachmentState<'a> {
     attachment: &'a VolumeAttachment,
     /// The volume's unique name. It is unknown if the PV is gone and nothing on the node refers to the volume.
     name: Option<String>,
@@ -183,17 +183,17 @@ struct Attached<'a> {
     is_in_use: bool,
 }
 
-impl<'a> Attached<'a> {
+impl<'a> AttachmentState<'a> {
     fn new(attachment: &'a VolumeAttachment, node: Option<&Node>, needed: &Needed, cluster: &impl Cluster) -> Self {
         // The PV may be gone, or recreated for another disk.
-        let of_pv = source(attachment, cluster).and_then(|volume| unique_name(&volume));
-        let on_node = node.into_iter().flat_map(|node| listed(node).chain(in_use(node)));
+        let of_pv = attachment_volume(attachment, cluster).and_then(|volume| unique_name(&volume));
+        let on_node = node.into_iter().flat_map(|node| attached_in_status(node).chain(in_use(node)));
         let mut names = of_pv.iter().chain(needed.keys()).map(String::as_str).chain(on_node);
-        let name = names.find(|name| attaches(attachment, name));
+        let name = names.find(|name| is_attachment_of(attachment, name));
         Self {
             attachment,
             name: name.map(str::to_owned),
-            is_listed: node.is_some_and(|node| listed(node).any(|listed| Some(listed) == name)),
+            is_listed: node.is_some_and(|node| attached_in_status(node).any(|listed| Some(listed) == name)),
             is_in_use: node.is_none_or(|node| in_use(node).any(|used| Some(used) == name)),
         }
     }
@@ -206,7 +206,7 @@ impl<'a> Attached<'a> {
     ///
     /// That happens if its PV or PVC is missing, or if its driver no longer requires attaching.
     fn has_user(&self, cluster: &impl Cluster) -> bool {
-        let volume = source(self.attachment, cluster);
+        let volume = attachment_volume(self.attachment, cluster);
         let owner = volume.as_deref().and_then(claim_ref).filter(|_| self.is_in_use);
         let owner = owner.and_then(|owner| owner.namespace.as_deref().zip(owner.name.as_deref()));
         let is_rebound = |claim: Arc<PersistentVolumeClaim>| is_bound(&claim) && volume_name(&claim) != self.pv_name();
@@ -219,7 +219,7 @@ impl<'a> Attached<'a> {
     }
 
     /// Returns when a volume that has been unneeded `since` may be detached, or `None` if the Node has to change first.
-    fn due(&self, node: Option<&Node>, may_force: bool, since: Timestamp) -> Option<Timestamp> {
+    fn detach_time(&self, node: Option<&Node>, may_force: bool, since: Timestamp) -> Option<Timestamp> {
         if !self.is_in_use || node.is_some_and(is_out_of_service) {
             return Some(since);
         }
@@ -228,18 +228,19 @@ impl<'a> Attached<'a> {
 }
 
 /// Detaches the volumes that a node does not need, and lists the others in its status.
-pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
+pub fn node(at: &NodeAttachments, cluster: &impl Cluster, unneeded: &mut DetachState, now: Timestamp) -> Plan {
     let (node, known, mut plan) = (cluster.node(at.name), std::mem::take(unneeded), Plan::default());
     let node = node.as_deref();
-    if node.is_some_and(|node| node.annotation(MANAGED).is_none()) {
+    if node.is_some_and(|node| node.annotation(MANAGED_ANNOTATION).is_none()) {
         return plan;
     }
-    let needed = if at.attachments.is_empty() { Needed::new() } else { needed(at.name, cluster) };
+    let needed = if at.attachments.is_empty() { Needed::new() } else { needed_volumes(at.name, cluster) };
     let (mut staying, mut detaching) = (Vec::new(), BTreeSet::new());
-    for attachment in at.attachments.iter().filter(|of| !of.deleting() && is_ours(of)) {
-        let (it, uid) = (Attached::new(attachment, node, &needed, cluster), attachment.uid());
-        // A controller that ignores the record may have listed the volume again, for example after a rollback.
-        if let Some(node) = node.filter(|node| !it.is_listed && recorded(node).contains(uid)) {
+    for attachment in at.attachments.iter().filter(|of| !of.deleting() && is_managed_attachment(of)) {
+        let (it, uid) = (AttachmentState::new(attachment, node, &needed, cluster), attachment.uid());
+        // If the volume is in `volumesAttached` again, its recorded UID does not count. A controller that ignores the
+        // annotation may have listed it, for example after a rollback.
+        if let Some(node) = node.filter(|node| !it.is_listed && detaching_uids(node).contains(uid)) {
             plan.push(Op::delete(it.attachment).independent().guarded(Guard::unchanged(node)));
             detaching.insert(uid);
             continue;
@@ -252,9 +253,9 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
         let due = if was_leaving && node.is_some() {
             Some(now)
         } else if !has_user {
-            it.due(node, at.may_force, since)
+            it.detach_time(node, at.may_force, since)
         } else if !is_needed && is_obsolete(attachment, cluster) {
-            it.due(node, at.may_force, since).map(|due| due.max(after_seconds(since, OBSOLETE_SECONDS)))
+            it.detach_time(node, at.may_force, since).map(|due| due.max(after_seconds(since, OBSOLETE_SECONDS)))
         } else {
             staying.push(it);
             continue;
@@ -272,21 +273,21 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
             plan.push(
                 Op::delete(it.attachment)
                     .independent()
-                    .guarded(Guard::no::<Node>(at.name))
-                    .counted([forced_detach(None)]),
+                    .guarded(Guard::absent::<Node>(at.name))
+                    .with_samples([forced_detach(None)]),
             );
         }
     }
-    // Last, because it changes the resourceVersion that the deletions check.
+    // The Node is patched last, because that changes the resourceVersion that the deletions check.
     if let Some(node) = node {
-        let patch = node_patch(node, &list(node, &staying, &needed, &mut plan), &detaching);
-        plan.ops.extend(patch.map(|op| op.counted(unneeded.forced.iter().map(|_| forced_detach(Some(node))))));
+        let patch = node_patch(node, &volumes_attached(node, &staying, &needed, &mut plan), &detaching);
+        plan.ops.extend(patch.map(|op| op.with_samples(unneeded.forced.iter().map(|_| forced_detach(Some(node))))));
     }
     plan
 }
 
 /// Whether a VolumeAttachment has the form that this controller creates. Others are never listed or deleted.
-fn is_ours(of: &VolumeAttachment) -> bool {
+fn is_managed_attachment(of: &VolumeAttachment) -> bool {
     let is_hash = |hash: &str| hash.len() == 64 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
     of.name().strip_prefix("csi-").is_some_and(is_hash)
         && (of.spec.source.persistent_volume_name.is_some() || inline_source(of).is_some())
@@ -298,7 +299,7 @@ fn is_obsolete(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {
         && cluster.driver(&of.spec.attacher).is_some_and(|driver| driver.spec.attach_required == Some(false))
 }
 
-fn recorded(node: &Node) -> BTreeSet<&str> {
+fn detaching_uids(node: &Node) -> BTreeSet<&str> {
     node.annotation(DETACHING).into_iter().flat_map(|uids| uids.split(',')).collect()
 }
 
@@ -307,15 +308,20 @@ fn forced_detach(node: Option<&Node>) -> Sample {
 }
 
 /// Returns the names and device paths for `volumesAttached`, and adds events for new ones. Other plugins' entries stay.
-fn list<'a>(node: &'a Node, staying: &'a [Attached], needed: &Needed, plan: &mut Plan) -> BTreeMap<&'a str, &'a str> {
+fn volumes_attached<'a>(
+    node: &'a Node,
+    staying: &'a [AttachmentState],
+    needed: &Needed,
+    plan: &mut Plan,
+) -> BTreeMap<&'a str, &'a str> {
     let all = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
     let mut wanted =
-        BTreeMap::from_iter(all.filter(|of| !of.name.starts_with(CSI)).map(|of| (&*of.name, &*of.device_path)));
+        BTreeMap::from_iter(all.filter(|of| !of.name.starts_with(CSI_PREFIX)).map(|of| (&*of.name, &*of.device_path)));
     for it in staying.iter().filter(|it| super::metrics::is_attached(it.attachment)) {
         let Some(name) = &it.name else { continue };
         let message = format!("AttachVolume.Attach succeeded for volume {:?} ", source_name(it.attachment));
-        let told = needed.get(name).into_iter().flatten().filter(|_| !it.is_listed);
-        plan.events.extend(told.map(|pod| normal(&reference(&**pod), "SuccessfulAttachVolume", &message)));
+        let pods_to_notify = needed.get(name).into_iter().flatten().filter(|_| !it.is_listed);
+        plan.events.extend(pods_to_notify.map(|pod| normal(&reference(&**pod), "SuccessfulAttachVolume", &message)));
         if it.is_listed || needed.contains_key(name) {
             wanted.insert(name, "");
         }
@@ -325,8 +331,9 @@ fn list<'a>(node: &'a Node, staying: &'a [Attached], needed: &Needed, plan: &mut
 
 /// Writes `volumesAttached` and the record of detachments together, if either has changed.
 fn node_patch(node: &Node, wanted: &BTreeMap<&str, &str>, detaching: &BTreeSet<&str>) -> Option<Op> {
-    let has_list = listed(node).count() == wanted.len() && listed(node).all(|name| wanted.contains_key(name));
-    if has_list && recorded(node) == *detaching {
+    let has_list = attached_in_status(node).count() == wanted.len()
+        && attached_in_status(node).all(|name| wanted.contains_key(name));
+    if has_list && detaching_uids(node) == *detaching {
         return None;
     }
     let list = Vec::from_iter(wanted.iter().map(|(name, path)| json!({"name": name, "devicePath": path})));
@@ -338,13 +345,13 @@ fn node_patch(node: &Node, wanted: &BTreeMap<&str, &str>, detaching: &BTreeSet<&
 }
 
 /// Whether the attachment is for the volume with this unique name.
-fn attaches(attachment: &VolumeAttachment, unique_name: &str) -> bool {
+fn is_attachment_of(attachment: &VolumeAttachment, unique_name: &str) -> bool {
     attachment_on(unique_name, &attachment.spec.node_name).is_some_and(|name| name == attachment.name())
 }
 
 /// Returns the name that the VolumeAttachment of a CSI volume has on a node, whichever PV it was created for.
 pub fn attachment_on(unique_name: &str, node: &str) -> Option<String> {
-    let (driver, handle) = unique_name.strip_prefix(CSI)?.split_once('^')?;
+    let (driver, handle) = unique_name.strip_prefix(CSI_PREFIX)?.split_once('^')?;
     Some(attachment_name(driver, handle, node))
 }
 
@@ -361,7 +368,7 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster) -> Plan {
     let mut plan = Plan::default();
     let Some(name) = unique_name(observed.volume) else { return plan };
     attach(&name, observed, cluster, &mut plan);
-    plan.each_independent()
+    plan.all_independent()
 }
 
 /// Adds events for pods whose VolumeAttachment gets no response, usually because the driver has no attacher.
@@ -381,7 +388,7 @@ pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
             spec.attacher
         );
         let waiting = observed.users.iter().filter(|pod| needs_volumes(pod) && pods::node_name(pod) == spec.node_name);
-        plan.events.extend(waiting.map(|pod| warning(&reference(&**pod), FAILED, &message)));
+        plan.events.extend(waiting.map(|pod| warning(&reference(&**pod), FAILED_ATTACH_REASON, &message)));
     }
 }
 
@@ -391,38 +398,44 @@ fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Pl
     let Observed { attachments, users, .. } = observed;
     let mut nodes: Vec<&str> = attachments.iter().map(|attachment| &*attachment.spec.node_name).collect();
     // A kubelet cannot use an attachment with another name.
-    let mut served = Vec::from_iter(attachments.iter().filter(|of| attaches(of, name)).map(|of| &*of.spec.node_name));
-    let mut all_share = attachments.iter().filter_map(|of| source(of, cluster)).all(|volume| is_shared(&volume));
-    let is_managed = |node: &str| cluster.node(node).is_some_and(|node| node.annotation(MANAGED).is_some());
-    let is_served = |node: &str| is_managed(node) && needed(node, cluster).contains_key(name);
+    let mut served =
+        Vec::from_iter(attachments.iter().filter(|of| is_attachment_of(of, name)).map(|of| &*of.spec.node_name));
+    let mut all_share =
+        attachments.iter().filter_map(|of| attachment_volume(of, cluster)).all(|volume| is_multi_attach(&volume));
+    let is_managed = |node: &str| cluster.node(node).is_some_and(|node| node.annotation(MANAGED_ANNOTATION).is_some());
+    let is_served = |node: &str| is_managed(node) && needed_volumes(node, cluster).contains_key(name);
     for pod in users.iter().filter(|pod| needs_volumes(pod) && is_served(pods::node_name(pod))) {
         let mut volumes = all_volumes(pod, cluster);
         let Some(volume) = volumes.find(|volume| unique_name(volume).as_deref() == Some(name)) else { continue };
         let (node, about) = (pods::node_name(pod), reference(&**pod));
         let shown = display_name(volume.metadata.name.as_deref(), volume.spec.as_ref());
-        if !served.contains(&node) && (nodes.iter().all(|other| *other == node) || (all_share && is_shared(&volume))) {
-            plan.ops.extend(csi(&volume).map(|csi| Op::create(&attachment(&volume, &csi, node)).or_exists()));
+        if !served.contains(&node)
+            && (nodes.iter().all(|other| *other == node) || (all_share && is_multi_attach(&volume)))
+        {
+            plan.ops.extend(
+                csi_source(&volume).map(|csi| Op::create(&new_attachment(&volume, &csi, node)).tolerate_exists()),
+            );
             nodes.push(node);
             served.push(node);
-            all_share &= is_shared(&volume);
+            all_share &= is_multi_attach(&volume);
         } else if !served.contains(&node) {
             let message =
                 format!("Multi-Attach error for volume {shown:?} {}", multi_attach_detail(pod, users, &nodes));
-            plan.events.push(warning(&about, FAILED, message));
+            plan.events.push(warning(&about, FAILED_ATTACH_REASON, message));
         }
         let own = attachments.iter().find(|attachment| attachment.spec.node_name == node);
         if let Some(why) = own.and_then(|own| own.status.as_ref()?.attach_error.as_ref()?.message.as_ref()) {
             let message = format!("AttachVolume.Attach failed for volume {shown:?} : {why}");
-            plan.events.push(warning(&about, FAILED, message));
+            plan.events.push(warning(&about, FAILED_ATTACH_REASON, message));
         }
     }
 }
 
-fn source(of: &VolumeAttachment, cluster: &impl Cluster) -> Option<Arc<PersistentVolume>> {
+fn attachment_volume(of: &VolumeAttachment, cluster: &impl Cluster) -> Option<Arc<PersistentVolume>> {
     inline_source(of).or_else(|| cluster.volume(of.spec.source.persistent_volume_name.as_deref()?))
 }
 
-fn is_shared(volume: &PersistentVolume) -> bool {
+fn is_multi_attach(volume: &PersistentVolume) -> bool {
     let Ok(volume) = csi_translation::persistent(volume) else { return false };
     volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
@@ -447,7 +460,7 @@ fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
     format!("csi-{}", hex::encode(hash))
 }
 
-fn attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {
+fn new_attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {
     let name = attachment_name(&csi.driver, &csi.volume_handle, node);
     let source = VolumeAttachmentSource {
         persistent_volume_name: volume.metadata.name.clone(),

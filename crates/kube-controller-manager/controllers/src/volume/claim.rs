@@ -14,7 +14,7 @@ use local_volumes::moves;
 
 use super::{host_path, migration, provision, release};
 use crate::meta::Meta;
-use crate::metrics::{LATE_CLASS_ERRORS, LATE_CLASSES};
+use crate::metrics::{RETROACTIVE_CLASS_ERRORS, RETROACTIVE_CLASSES};
 use crate::node_match::reaches;
 use crate::plan::{Event, Guard, Op, Plan, normal, reference, warning};
 use crate::pods;
@@ -66,9 +66,9 @@ fn sync_bound(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
     };
     if phase(claim) != "Lost" {
         // The PV may not be in the cache yet.
-        let absent = Some(volume_name(claim)).filter(|name| !name.is_empty()).map(Guard::no::<PersistentVolume>);
+        let absent = Some(volume_name(claim)).filter(|name| !name.is_empty()).map(Guard::absent::<PersistentVolume>);
         let guard = volume.map(|volume| Guard::unchanged(&**volume)).or(absent);
-        plan.push(Op { guard, ..unbound(claim, "Lost") }.on_success(warning(&reference(claim), lost.0, lost.1)));
+        plan.push(Op { guard, ..unbound_status(claim, "Lost") }.on_success(warning(&reference(claim), lost.0, lost.1)));
     }
 }
 
@@ -80,8 +80,8 @@ fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
         return bind(claim, volume, plan);
     }
     set_phase(claim, "Pending", plan);
-    let going = volume.deleting().then(|| format!("the volume is marked for deletion {:?}", volume.name()));
-    match (claim_ref(volume), going.as_deref().or_else(|| mismatch(volume, claim))) {
+    let deletion_error = volume.deleting().then(|| format!("the volume is marked for deletion {:?}", volume.name()));
+    match (claim_ref(volume), deletion_error.as_deref().or_else(|| mismatch(volume, claim))) {
         (None, None) => bind(claim, volume, plan),
         (None, Some(why)) => {
             let message = format!("Cannot bind to requested volume {:?}: {why}", volume.name());
@@ -106,23 +106,24 @@ fn find_or_provision(claim: &PersistentVolumeClaim, observed: &Observed, provisi
     let selected = selected_node(claim);
     // With WaitForFirstConsumer, the scheduler chooses the PV, unless one is pre-bound or a node is already selected.
     let waits = observed.class.is_some_and(provision::waits_for_pod) && selected.is_none();
-    let made_by_hand = observed.class.is_some_and(|class| class.provisioner == NO_PROVISIONER);
-    let near = |volume: &&Arc<PersistentVolume>| match selected {
+    let is_static = observed.class.is_some_and(|class| class.provisioner == NO_PROVISIONER);
+    let is_eligible = |volume: &&Arc<PersistentVolume>| match selected {
         _ if is_promised(volume, claim) => true,
         None => !waits,
         // The scheduler has asked for provisioning, and may have assumed the free PVs for other PVCs.
-        Some(_) if !made_by_hand => false,
+        Some(_) if !is_static => false,
         Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
     };
     if let Some(volume) = candidates(claim, observed.volumes.iter())
         .into_iter()
-        .filter(near)
+        .filter(is_eligible)
         .min_by_key(|volume| access_mode_rank(volume))
     {
         return bind(claim, volume, plan);
     }
-    if let Some(classed) = with_default_class(claim, observed.classes) {
-        return plan.push(Op::update(&classed).attempted(LATE_CLASSES.of(1), LATE_CLASS_ERRORS.of(1)));
+    if let Some(updated) = with_default_class(claim, observed.classes) {
+        return plan
+            .push(Op::update(&updated).record_attempt(RETROACTIVE_CLASSES.of(1), RETROACTIVE_CLASS_ERRORS.of(1)));
     }
     set_phase(claim, "Pending", plan);
     match (observed.class, selected) {
@@ -134,9 +135,9 @@ fn find_or_provision(claim: &PersistentVolumeClaim, observed: &Observed, provisi
             let message = format!("storageclass.storage.k8s.io {class:?} not found");
             plan.events.push(warning(&about, "ProvisioningFailed", message));
         }
-        (Some(_), None) if waits => plan.events.push(awaited(claim, observed.users)),
+        (Some(_), None) if waits => plan.events.push(waiting_for_pod_event(claim, observed.users)),
         // The scheduler has to choose again.
-        (Some(_), Some(_)) if made_by_hand || observed.node.is_none() => {
+        (Some(_), Some(_)) if is_static || observed.node.is_none() => {
             let mut free = claim.clone();
             free.metadata.annotations.get_or_insert_default().remove(SELECTED_NODE);
             plan.push(Op::update(&free));
@@ -154,7 +155,7 @@ fn access_mode_rank(volume: &PersistentVolume) -> usize {
     free.and_then(|spec| spec.access_modes.as_ref()).map_or(0, Vec::len)
 }
 
-fn awaited(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Event {
+fn waiting_for_pod_event(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Event {
     let waiting = users.iter().filter(|pod| pods::node_name(pod).is_empty() && !pods::is_terminal(pod));
     let mut names = Vec::from_iter(waiting.map(|pod| pod.name()));
     names.sort_unstable();
@@ -202,12 +203,12 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Pla
         plan.push(Op::update(&bound));
         return;
     }
-    show_bound(claim, volume, plan);
+    set_bound_status(claim, volume, plan);
 }
 
-fn show_bound(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
-    let mut shown = claim.clone();
-    let (status, spec) = (shown.status.get_or_insert_default(), volume.spec.as_ref());
+fn set_bound_status(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
+    let mut updated = claim.clone();
+    let (status, spec) = (updated.status.get_or_insert_default(), volume.spec.as_ref());
     status.phase = Some("Bound".to_owned());
     status.access_modes = spec.and_then(|spec| spec.access_modes.clone());
     // Set these only when binding. Afterwards, the resizer and the kubelet update them.
@@ -219,8 +220,8 @@ fn show_bound(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &m
         }
         status.current_volume_attributes_class_name = spec.and_then(|spec| spec.volume_attributes_class_name.clone());
     }
-    if shown.status != claim.status {
-        plan.push(Op::update_status(&shown));
+    if updated.status != claim.status {
+        plan.push(Op::update_status(&updated));
     }
 }
 
@@ -230,16 +231,16 @@ fn phase(claim: &PersistentVolumeClaim) -> &str {
 
 fn set_phase(claim: &PersistentVolumeClaim, wanted: &str, plan: &mut Plan) {
     if phase(claim) != wanted {
-        plan.push(unbound(claim, wanted));
+        plan.push(unbound_status(claim, wanted));
     }
 }
 
-fn unbound(claim: &PersistentVolumeClaim, phase: &str) -> Op {
-    let mut shown = claim.clone();
-    let status = shown.status.get_or_insert_default();
+fn unbound_status(claim: &PersistentVolumeClaim, phase: &str) -> Op {
+    let mut updated = claim.clone();
+    let status = updated.status.get_or_insert_default();
     (status.phase, status.access_modes, status.capacity) = (Some(phase.to_owned()), None, None);
     status.current_volume_attributes_class_name = None;
-    Op::update_status(&shown)
+    Op::update_status(&updated)
 }
 
 #[cfg(test)]
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_bound_says_why() {
+    fn an_unbindable_pvc_gets_an_event() {
         let other = json!({"namespace": "ns", "name": "y", "uid": "v"});
         let status = ["update persistentvolumeclaims/x/status"];
         check(&claim(json!({}), json!("a"), "Pending"), &[volume("a", "3Gi", other.clone())], &[], &["FailedBinding"]);
@@ -344,13 +345,13 @@ mod tests {
 
     #[test]
     fn a_volume_that_is_being_deleted_is_not_taken_even_by_name() {
-        let mut going = volume("v", "3Gi", Value::Null);
-        Arc::make_mut(&mut going).metadata.deletion_timestamp = object(json!("2026-01-01T00:00:00Z"));
-        check(&claim(json!({}), json!("v"), "Pending"), &[going], &[], &["VolumeMismatch"]);
+        let mut deletion_error = volume("v", "3Gi", Value::Null);
+        Arc::make_mut(&mut deletion_error).metadata.deletion_timestamp = object(json!("2026-01-01T00:00:00Z"));
+        check(&claim(json!({}), json!("v"), "Pending"), &[deletion_error], &[], &["VolumeMismatch"]);
     }
 
     #[test]
-    fn fewer_access_modes_count_more_than_size_and_less_than_a_promise() {
+    fn pvs_rank_by_prebinding_then_access_modes_then_size() {
         for (promise, taken) in [(Value::Null, "single"), (json!({"namespace": "ns", "name": "x"}), "shared")] {
             let mut shared = volume("shared", "2Gi", promise);
             Arc::make_mut(&mut shared).spec.get_or_insert_default().access_modes =
@@ -374,23 +375,29 @@ mod tests {
         };
         let mut plan = Plan::default();
         bind(&claim(json!({"annotations": {BOUND: "yes"}}), json!("v"), "Pending"), &grown("a"), &mut plan);
-        let shown = json!({"phase": "Bound", "capacity": {"storage": "2Gi"}, "currentVolumeAttributesClassName": "a"});
+        let updated =
+            json!({"phase": "Bound", "capacity": {"storage": "2Gi"}, "currentVolumeAttributesClassName": "a"});
         let bound: PersistentVolumeClaim = written(&plan.ops[0]);
-        assert_eq!(json!(bound.status), shown);
+        assert_eq!(json!(bound.status), updated);
         check(&bound, &[grown("b")], &[], &[]);
-        assert_eq!(written::<Value>(&unbound(&bound, "Lost"))["status"], json!({"phase": "Lost"}));
+        assert_eq!(written::<Value>(&unbound_status(&bound, "Lost"))["status"], json!({"phase": "Lost"}));
     }
 
     #[test]
     fn a_claim_that_is_being_deleted_keeps_its_volume_and_gets_none() {
-        let going = |marks: Value| json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": marks});
+        let deletion_error = |marks: Value| json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": marks});
         let free = [volume("v", "3Gi", Value::Null)];
-        check(&claim(going(json!({BOUND: "yes"})), json!("v"), "Bound"), &free, &["update persistentvolumes/v"], &[]);
-        check(&claim(going(json!({})), Value::Null, "Pending"), &free, &[], &[]);
+        check(
+            &claim(deletion_error(json!({BOUND: "yes"})), json!("v"), "Bound"),
+            &free,
+            &["update persistentvolumes/v"],
+            &[],
+        );
+        check(&claim(deletion_error(json!({})), Value::Null, "Pending"), &free, &[], &[]);
     }
 
     #[test]
-    fn a_promised_volume_is_bound_whatever_is_known_of_the_node() {
+    fn a_prebound_pv_is_bound_regardless_of_the_node() {
         let made = [volume("v", "3Gi", json!({"namespace": "ns", "name": "x", "uid": "u"}))];
         let placed = claim(json!({"annotations": {SELECTED_NODE: "n"}}), Value::Null, "Pending");
         check(&placed, &made, &["update persistentvolumeclaims/x"], &[]);

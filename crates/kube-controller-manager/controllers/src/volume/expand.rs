@@ -13,7 +13,7 @@ use api::volumes::{LOCAL, PROVISIONED_BY};
 
 type Amounts = std::collections::BTreeMap<String, Text>;
 
-fn storage(amounts: Option<&Amounts>) -> Option<Quantity> {
+fn storage_size(amounts: Option<&Amounts>) -> Option<Quantity> {
     amounts?.get("storage")?.0.parse().ok()
 }
 
@@ -23,7 +23,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     let spec = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     let requests = spec.and_then(|resources| resources.requests.as_ref());
     let held = claim.status.as_ref().and_then(|status| status.capacity.as_ref());
-    let (Some(wanted), Some(held)) = (storage(requests), storage(held)) else { return plan };
+    let (Some(wanted), Some(held)) = (storage_size(requests), storage_size(held)) else { return plan };
     if wanted <= held || !volumes::is_promised(volume, claim) {
         return plan;
     }
@@ -39,7 +39,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
         return plan;
     }
     let size = json!({"storage": wanted.to_string()});
-    if storage(volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref())).is_none_or(|has| has < wanted) {
+    if storage_size(volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref())).is_none_or(|has| has < wanted) {
         let patch = json!({"metadata": {"uid": volume.uid()}, "spec": {"capacity": size}});
         plan.push(Op::patch(Target::of(volume), PatchType::Strategic, patch));
     }

@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::IN_TREE_FINALIZER;
-use super::provision::{create, requested, unsupported_feature};
+use super::provision::{create, spec_for_claim, unsupported_feature};
 use super::release::{phase, policy};
 use crate::meta::Meta;
 use crate::plan::{Op, Plan, reference, warning};
@@ -37,7 +37,7 @@ pub(super) fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, is_
         finalizers: (class.reclaim_policy.as_deref() == Some("Delete")).then(|| vec![IN_TREE_FINALIZER.to_owned()]),
         ..ObjectMeta::default()
     };
-    let mut spec = requested(claim, class);
+    let mut spec = spec_for_claim(claim, class);
     let path = format!("{DIRECTORY}{}", claim.uid());
     spec.host_path = Some(HostPathVolumeSource { path, type_: Some("DirectoryOrCreate".to_owned()) });
     plan.push(create(claim, &PersistentVolume { metadata, spec: Some(spec), status: None }, PROVISIONER));

@@ -1,4 +1,4 @@
-//! The controllers' part in volumes whose size is enforced: refusing nodes that cannot hold one, and starting an expansion.
+//! Size-limited local volumes: rejects nodes without enough space for one, and starts expansions.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub fn refuse(
     let (parent, selected) = (parent_directory(class), selected_node(claim));
     let wanted = limited::image_bytes(local_volumes::request(claim)?);
     let promised = Vec::from_iter(volumes.iter().filter_map(|volume| limited::promised(volume, parent)));
-    let refusal = |node: &Arc<Node>| {
+    let reason = |node: &Arc<Node>| {
         let taken = promised.iter().filter(|(name, _)| *name == node.name()).map(|(_, bytes)| *bytes);
         let verdict =
             limited::admit(Report::of(&node.metadata).as_ref(), parent, taken.fold(0, u64::saturating_add), wanted);
@@ -44,7 +44,7 @@ pub fn refuse(
     };
     let candidates = nodes.iter().filter(|node| selected.is_none_or(|name| name == node.name()));
     let mut refusals: Vec<String> =
-        candidates.map(refusal).collect::<Option<_>>().filter(|all: &Vec<_>| !all.is_empty())?;
+        candidates.map(reason).collect::<Option<_>>().filter(|all: &Vec<_>| !all.is_empty())?;
     refusals.sort();
     if refusals.len() > MAX_NAMED {
         let more = refusals.drain(MAX_NAMED..).count();

@@ -1,6 +1,6 @@
-//! Holds a PV of the built-in provisioner until its node has deleted the data.
+//! Keeps a finalizer on a PV of the built-in provisioner until its node has deleted the data.
 //!
-//! Nothing here deletes data: a PV that goes too early leaves an orphaned directory.
+//! The kubelet deletes the data. If the PV were removed first, the directory would be orphaned.
 
 use api::volumes::claim_ref;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -10,46 +10,51 @@ use super::release::{self, phase, policy};
 use crate::meta::Meta;
 use crate::plan::{Guard, Op, Plan, normal, reference, warning};
 
-/// Returns the node's list of the PVs whose data it holds. Kubelets that predate the list report none.
-fn held_by(node: &Node) -> Option<&str> {
+/// Returns the comma-separated UIDs of the PVs that have data on the node. Older kubelets do not report them.
+fn stored_volume_uids(node: &Node) -> Option<&str> {
     node.annotation(HELD)
 }
 
-/// Plans any PV. `claim` has the name in its `claimRef`, and `node` the one that [`node_name`] returns.
+/// Syncs a PV of any provisioner. `claim` is the PVC that its `claimRef` names, and `node` the Node that [`node_name`]
+/// names.
 pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, node: Option<&Node>) -> Plan {
-    let usual = release::plan(volume, claim);
+    let release_plan = release::plan(volume, claim);
     let mut plan = Plan::default();
     if !local_volumes::is_provisioned(volume) {
-        return if volume.has_finalizer(FINALIZER) { Op::update(&with_finalizer(volume, false)).into() } else { usual };
+        return if volume.has_finalizer(FINALIZER) {
+            Op::update(&with_finalizer(volume, false)).into()
+        } else {
+            release_plan
+        };
     }
     let claim_uid = claim_ref(volume).and_then(|of| of.uid.as_deref()).filter(|uid| !uid.is_empty());
     let has_lost_claim = claim_uid.is_some() && claim.map(Meta::uid) != claim_uid;
     if has_lost_claim && is_restored(volume) {
         // The restored PVC has a new UID too, and may not exist yet.
-        let mut reserved = created(volume.clone());
+        let mut reserved = mark_created(volume.clone());
         reserved.spec.get_or_insert_default().claim_ref.get_or_insert_default().uid = None;
         return Op::update(&reserved).into();
     }
-    if usual.ops.iter().any(|op| !op.is_delete()) || (phase(volume) == "Pending" && !volume.deleting()) {
-        return usual;
+    if release_plan.ops.iter().any(|op| !op.is_delete()) || (phase(volume) == "Pending" && !volume.deleting()) {
+        return release_plan;
     }
-    let is_held = node.and_then(held_by).map(|list| list.split(',').any(|uid| uid == volume.uid()));
+    let has_data = node.and_then(stored_volume_uids).map(|list| list.split(',').any(|uid| uid == volume.uid()));
     if phase(volume) != "Released" || policy(volume) != "Delete" {
         let is_bound = phase(volume) == "Bound";
-        let holds = match volume.has_finalizer(FINALIZER) {
+        let needs_finalizer = match volume.has_finalizer(FINALIZER) {
             true => is_bound || !volume.deleting(),
             false => is_bound && !volume.deleting(),
         };
-        let wanted = with_finalizer(volume, holds && policy(volume) == "Delete");
-        let wanted = if is_held == Some(true) { created(wanted) } else { wanted };
-        return if wanted == *volume { usual } else { Op::update(&wanted).into() };
+        let wanted = with_finalizer(volume, needs_finalizer && policy(volume) == "Delete");
+        let wanted = if has_data == Some(true) { mark_created(wanted) } else { wanted };
+        return if wanted == *volume { release_plan } else { Op::update(&wanted).into() };
     }
     let (about, name) = (reference(volume), node_name(volume).unwrap_or_default());
-    if node.is_some() && is_held != Some(false) {
+    if node.is_some() && has_data != Some(false) {
         if !volume.has_finalizer(FINALIZER) && !volume.deleting() {
             return Op::update(&with_finalizer(volume, true)).into();
         }
-        let note = if is_held.is_none() { "; its kubelet must be upgraded first" } else { "" };
+        let note = if has_data.is_none() { "; its kubelet must be upgraded first" } else { "" };
         plan.events.push(normal(&about, "VolumeDelete", format!("Waiting for node {name} to delete the data{note}")));
     } else if volume.has_finalizer(FINALIZER) {
         let op = Op::update(&with_finalizer(volume, false));
@@ -57,10 +62,10 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, no
         plan.push(match node {
             Some(node) => op.guarded(Guard::unchanged(node)),
             None if name.is_empty() => op,
-            None => op.guarded(Guard::no::<Node>(name)).on_success(warning(&about, "VolumeOrphaned", kept)),
+            None => op.guarded(Guard::absent::<Node>(name)).on_success(warning(&about, "VolumeOrphaned", kept)),
         });
     } else {
-        return usual;
+        return release_plan;
     }
     plan
 }
@@ -70,7 +75,7 @@ fn is_restored(volume: &PersistentVolume) -> bool {
     phase(volume) == "Pending" && (volume.annotation(CREATED).is_some() || !volume.has_finalizer(FINALIZER))
 }
 
-fn created(mut volume: PersistentVolume) -> PersistentVolume {
+fn mark_created(mut volume: PersistentVolume) -> PersistentVolume {
     volume.metadata.annotations.get_or_insert_default().insert(CREATED.to_owned(), "true".to_owned());
     volume
 }
@@ -139,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_pv_that_is_restored_before_its_claim_waits_for_it() {
-        for saved in [created(volume("Pending", "Delete", true)), volume("Pending", "Delete", false)] {
+        for saved in [mark_created(volume("Pending", "Delete", true)), volume("Pending", "Delete", false)] {
             let reserved = next(&plan(&saved, None, Some(&node(""))));
             assert_eq!(json!(claim_ref(&reserved)), json!({"namespace": "ns", "name": "x"}));
             assert_eq!(phase(&next(&plan(&reserved, None, None))), "Available");

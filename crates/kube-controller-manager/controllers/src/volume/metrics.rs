@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 
 use super::{provision, release};
 use crate::meta::Meta;
-use crate::metrics::{ATTACHING, Metric, Sample, VOLUME_OPERATIONS};
+use crate::metrics::{ATTACH_DURATION, Metric, Sample, VOLUME_OPERATIONS};
 
 pub fn csi_plugin(driver: &str) -> String {
     format!("kubernetes.io/csi:{driver}")
@@ -21,19 +21,19 @@ pub fn plugin(volume: &PersistentVolume) -> String {
     spec.csi.as_ref().map(|csi| csi_plugin(&csi.driver)).or(known).unwrap_or_else(|| "N/A".to_owned())
 }
 
-pub(super) fn operation(metric: &'static Metric, name: &str, plugin: &str) -> Sample {
+pub(super) fn operation_sample(metric: &'static Metric, name: &str, plugin: &str) -> Sample {
     metric.of(1).with("operation_name", name).with("plugin_name", plugin)
 }
 
 pub fn provisioning(claim: &PersistentVolumeClaim) -> Option<Sample> {
     let by = claim.annotation(provision::PROVISIONER_ANNOTATIONS[0]).filter(|_| !is_bound(claim))?;
-    Some(operation(&VOLUME_OPERATIONS, "provision", by))
+    Some(operation_sample(&VOLUME_OPERATIONS, "provision", by))
 }
 
 pub fn deleting(volume: &PersistentVolume) -> Option<Sample> {
     let by = volume.annotation(PROVISIONED_BY)?;
     (release::phase(volume) == "Released" && release::policy(volume) == "Delete")
-        .then(|| operation(&VOLUME_OPERATIONS, "delete", by))
+        .then(|| operation_sample(&VOLUME_OPERATIONS, "delete", by))
 }
 
 pub fn is_attached(of: &VolumeAttachment) -> bool {
@@ -41,11 +41,11 @@ pub fn is_attached(of: &VolumeAttachment) -> bool {
 }
 
 pub fn attaching(of: &VolumeAttachment) -> Option<Sample> {
-    (!is_attached(of)).then(|| of_attacher("volume_attach", "success", of))
+    (!is_attached(of)).then(|| attacher_sample("volume_attach", "success", of))
 }
 
 pub fn detaching(of: &VolumeAttachment) -> Option<Sample> {
-    of.deleting().then(|| of_attacher("volume_detach", "success", of))
+    of.deleting().then(|| attacher_sample("volume_detach", "success", of))
 }
 
 /// Returns a sample for each new attach or detach error. Its duration is unknown.
@@ -54,10 +54,10 @@ pub fn failures(old: Option<&VolumeAttachment>, new: Option<&VolumeAttachment>) 
     let both =
         [("volume_attach", was.attach_error, is.attach_error), ("volume_detach", was.detach_error, is.detach_error)];
     let fresh = both.into_iter().filter(|(_, was, is)| is.is_some() && was != is);
-    fresh.filter_map(|(name, ..)| Some(of_attacher(name, "fail-unknown", new?))).collect()
+    fresh.filter_map(|(name, ..)| Some(attacher_sample(name, "fail-unknown", new?))).collect()
 }
 
-fn of_attacher(name: &str, status: &str, of: &VolumeAttachment) -> Sample {
-    let sample = ATTACHING.of(0).with("migrated", "false").with("operation_name", name).with("status", status);
+fn attacher_sample(name: &str, status: &str, of: &VolumeAttachment) -> Sample {
+    let sample = ATTACH_DURATION.of(0).with("migrated", "false").with("operation_name", name).with("status", status);
     sample.with("volume_plugin", &csi_plugin(&of.spec.attacher))
 }

@@ -11,7 +11,7 @@ use crate::plan::{Op, PatchType, Plan, Target, normal, reference};
 use api::volumes::PROVISIONED_BY;
 
 pub const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
-const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
+const RESIZER_ANNOTATION: &str = "volume.kubernetes.io/storage-resizer";
 
 /// Returns the update that lets the external provisioner delete a PV that an in-tree plugin provisioned.
 pub fn annotate_volume(volume: &PersistentVolume) -> Option<Op> {
@@ -41,9 +41,9 @@ pub fn expand(claim: &PersistentVolumeClaim, plugin: Plugin) -> Plan {
     let message =
         format!("CSI migration enabled for {}; waiting for external resizer to expand the pvc", plugin.name());
     plan.events.push(normal(&reference(claim), "ExternalExpanding", message));
-    if claim.annotation(RESIZER) != Some(plugin.driver()) {
+    if claim.annotation(RESIZER_ANNOTATION) != Some(plugin.driver()) {
         // The controller's role can write only the status subresource, which also accepts annotations.
-        let patch = json!({"metadata": {"uid": claim.uid(), "annotations": {RESIZER: plugin.driver()}}});
+        let patch = json!({"metadata": {"uid": claim.uid(), "annotations": {RESIZER_ANNOTATION: plugin.driver()}}});
         plan.push(Op::patch_status(Target::of(claim), PatchType::Strategic, patch));
     }
     plan

@@ -31,27 +31,27 @@ pub struct Observed<'a> {
     pub users: &'a dyn Fn() -> Vec<Arc<Pod>>,
 }
 
-/// Returns `None` unless the PV is the source of a move that holds pods, or has the deadline of one.
+/// Returns `None` unless the PV is the source of a move that is blocking pods, or still has the deadline annotation.
 pub fn plan(source: &PersistentVolume, observed: &Observed, now: Timestamp) -> Option<Plan> {
     let mut plan = Plan::default();
     let state = Move::of(source).and_then(Result::ok).filter(|_| local_volumes::is_provisioned(source));
     let Some(state) = state.filter(|state| matches!(state.phase, Phase::Paused | Phase::Switching)) else {
         source.annotation(DEADLINE)?;
-        return Some(Op::update(&annotated(source, DEADLINE, None)).into());
+        return Some(Op::update(&with_annotation(source, DEADLINE, None)).into());
     };
     // A deadline far ahead comes from a leader whose clock was wrong.
     let (renewed, limit) = (now.checked_add(TAKEOVER_AFTER).ok()?, now.checked_add(TAKEOVER_AFTER * 2).ok()?);
     match source.annotation(DEADLINE).and_then(|text| text.parse::<Timestamp>().ok()).filter(|it| *it <= limit) {
-        None => plan.push(Op::update(&annotated(source, DEADLINE, Some(renewed.to_string())))),
+        None => plan.push(Op::update(&with_annotation(source, DEADLINE, Some(renewed.to_string())))),
         Some(deadline) if deadline > now => plan.requeue_at(deadline, now),
-        Some(_) if state.phase == Phase::Paused => decide(source, state, observed, &mut plan),
-        Some(_) => finish(source, &state, observed, &mut plan),
+        Some(_) if state.phase == Phase::Paused => resolve_paused(source, state, observed, &mut plan),
+        Some(_) => continue_switch(source, &state, observed, &mut plan),
     }
     Some(plan)
 }
 
-/// Undoes a pause, unless the move follows one that is committed.
-fn decide(source: &PersistentVolume, mut state: Move, observed: &Observed, plan: &mut Plan) {
+/// Rolls back a paused move, unless it depends on another move (`follows`) that is already committed.
+fn resolve_paused(source: &PersistentVolume, mut state: Move, observed: &Observed, plan: &mut Plan) {
     let leader = state.follows.as_ref().and_then(|name| Move::of(&*(observed.volume)(name)?)?.ok());
     let has_target = (observed.volume)(&state.target).is_some_and(|it| policy(&it) == "Retain" && !it.deleting());
     match leader.filter(|leader| leader.run == state.run) {
@@ -61,9 +61,9 @@ fn decide(source: &PersistentVolume, mut state: Move, observed: &Observed, plan:
             plan.push(Op::update(&with_policy(with_state(source, &state), "Retain")));
         }
         _ => {
-            // The kubelets refuse a command whose run is no longer named.
+            // Clearing the run ID makes the kubelets reject further requests from the command.
             state.run.clear();
-            let resumed = annotated(&with_state(source, &state.entering(Phase::Copying)), DEADLINE, None);
+            let resumed = with_annotation(&with_state(source, &state.entering(Phase::Copying)), DEADLINE, None);
             let message = "The command stopped responding, so pods use the source again. Run `volumes move` again to \
                            continue, or with --abort to delete the partial copy";
             let about = observed.claim.map_or_else(|| reference(source), reference);
@@ -72,16 +72,18 @@ fn decide(source: &PersistentVolume, mut state: Move, observed: &Observed, plan:
     }
 }
 
-/// Takes the next step of the switch.
-fn finish(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &mut Plan) {
-    let stuck = |why: String| warning(&reference(source), "VolumeMoveBlocked", why);
+/// Plans the next step in rebinding the PVC to the target PV.
+fn continue_switch(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &mut Plan) {
+    let blocked = |why: String| warning(&reference(source), "VolumeMoveBlocked", why);
     let wanted = state.claim.as_ref().and_then(|claim| codec::from_value::<PersistentVolumeClaim>(claim).ok());
     let (Some(target), Some(wanted)) = ((observed.volume)(&state.target), wanted) else {
-        return plan.events.push(stuck(format!("PersistentVolume {} or the saved PVC is gone", state.target)));
+        return plan.events.push(blocked(format!("PersistentVolume {} or the saved PVC is gone", state.target)));
     };
     if let Some(node) = observed.node.filter(|node| has_unmarked_stale_copy(node, source)) {
         let name = node.name();
-        return plan.events.push(stuck(format!("Node {name} must record that its copy is stale; start or remove it")));
+        return plan
+            .events
+            .push(blocked(format!("Node {name} must record that its copy is stale; start or remove it")));
     }
     let (target_json, claim_json) = (json!(*target), observed.claim.map(|claim| json!(claim)));
     let unchanged = Guard::unchanged(&*target);
@@ -98,7 +100,7 @@ fn finish(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &m
             released.metadata.finalizers = None;
             plan.push(Op::update(&released).guarded(unchanged));
         }
-        (Step::Create, _) => plan.push(Op::create(&wanted).or_exists().guarded(unchanged)),
+        (Step::Create, _) => plan.push(Op::create(&wanted).tolerate_exists().guarded(unchanged)),
         (Step::Release, Some(claim)) => {
             let mut accepted = claim.clone();
             accepted.metadata.annotations.get_or_insert_default().insert(ACCEPTED.to_owned(), state.target.clone());
@@ -108,11 +110,11 @@ fn finish(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &m
             let is_misplaced =
                 |pod: &&Arc<Pod>| pods::is_active(pod) && !["", &*state.node].contains(&pods::node_name(pod));
             plan.ops.extend((observed.users)().iter().filter(is_misplaced).map(|pod| Op::delete(&**pod)));
-            let released = annotated(&target, INCOMING, None);
+            let released = with_annotation(&target, INCOMING, None);
             plan.push(Op::update(&with_policy(released, state.policy.as_deref().unwrap_or("Retain"))));
         }
         (Step::Done, claim) => {
-            let retired = annotated(&with_state(source, &state.entering(Phase::Moved)), DEADLINE, None);
+            let retired = with_annotation(&with_state(source, &state.entering(Phase::Moved)), DEADLINE, None);
             let message =
                 format!("Finished an interrupted move to {}; the old copy {} is kept", state.node, source.name());
             let about = claim.map_or_else(|| reference(source), reference);
@@ -121,20 +123,21 @@ fn finish(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &m
         (Step::Foreign, _) => {
             return plan
                 .events
-                .push(stuck("A PVC of that name is bound to another PersistentVolume; delete it".into()));
+                .push(blocked("A PVC of that name is bound to another PersistentVolume; delete it".into()));
         }
         _ => {}
     }
     plan.requeue(RECHECK);
 }
 
-/// Whether the node holds the source without knowing that it is stale. Earlier kubelets never record that.
+/// Whether the node has the source's data and has not marked it as superseded. Older kubelets never mark it, and are
+/// exempt.
 fn has_unmarked_stale_copy(node: &Node, source: &PersistentVolume) -> bool {
     let lists = |key| node.annotation(key).map(|list| list.split(',').any(|uid| uid == source.uid()));
     lists(HELD) == Some(true) && lists(SUPERSEDED) == Some(false)
 }
 
-fn annotated(volume: &PersistentVolume, key: &str, value: Option<String>) -> PersistentVolume {
+fn with_annotation(volume: &PersistentVolume, key: &str, value: Option<String>) -> PersistentVolume {
     let mut changed = volume.clone();
     let all = changed.metadata.annotations.get_or_insert_default();
     all.remove(key);
@@ -143,7 +146,7 @@ fn annotated(volume: &PersistentVolume, key: &str, value: Option<String>) -> Per
 }
 
 fn with_state(source: &PersistentVolume, state: &Move) -> PersistentVolume {
-    annotated(source, MOVE, Some(json!(state).to_string()))
+    with_annotation(source, MOVE, Some(json!(state).to_string()))
 }
 
 fn with_policy(mut volume: PersistentVolume, policy: &str) -> PersistentVolume {
@@ -182,7 +185,7 @@ mod tests {
     #[test]
     fn a_pause_is_undone_only_after_a_minute_without_a_heartbeat() {
         let (paused, plan) = (source("Paused", "r", None), |second, it: &_| plan_at(second, it, None, json!({})));
-        assert_eq!(written::<PersistentVolume>(&plan(0, &annotated(&paused, DEADLINE, None)).ops[0]), paused);
+        assert_eq!(written::<PersistentVolume>(&plan(0, &with_annotation(&paused, DEADLINE, None)).ops[0]), paused);
         assert_eq!(plan(59, &paused), Plan { requeue_after: Some(Duration::from_secs(1)), ..Plan::default() });
         let undone = plan(60, &paused);
         assert_eq!(state_after(&undone).map(|it| (it.phase, it.run)), Some((Phase::Copying, String::new())));

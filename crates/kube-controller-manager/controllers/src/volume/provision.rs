@@ -43,7 +43,7 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
         let message = format!("StorageClass annotation {VOLUME_TYPE} must be local or hostPath, not {other:?}");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
-    plan.push(create(claim, &local(claim, class, node), provisioner));
+    plan.push(create(claim, &local_volume(claim, class, node), provisioner));
 }
 
 /// Creates a provisioned PV, and reports the result on its PVC.
@@ -52,11 +52,11 @@ pub(super) fn create(claim: &PersistentVolumeClaim, volume: &PersistentVolume, p
     let message = format!("Successfully provisioned volume {{name}} using {provisioner}");
     let failed =
         format!("Error creating provisioned PV object for claim {}/{}: {{error}}", claim.namespace(), claim.name());
-    let made = Op::create(volume)
-        .or_exists()
-        .else_counted([metrics::operation(&VOLUME_ERRORS, "provision", provisioner)])
+    let op = Op::create(volume)
+        .tolerate_exists()
+        .with_failure_samples([metrics::operation_sample(&VOLUME_ERRORS, "provision", provisioner)])
         .on_failure(warning(&about, "ProvisioningFailed", failed));
-    made.on_success(normal(&about, "ProvisioningSucceeded", message))
+    op.on_success(normal(&about, "ProvisioningSucceeded", message))
 }
 
 /// Returns a requested feature that an empty directory cannot provide. Ignoring a `dataSource` would make a failed
@@ -82,23 +82,23 @@ fn request_external(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut
     if PROVISIONER_ANNOTATIONS.iter().all(|annotation| claim.annotation(annotation) == Some(provisioner)) {
         return;
     }
-    let mut asking = claim.clone();
-    let annotations = asking.metadata.annotations.get_or_insert_default();
+    let mut annotated = claim.clone();
+    let annotations = annotated.metadata.annotations.get_or_insert_default();
     annotations.extend(PROVISIONER_ANNOTATIONS.map(|annotation| (annotation.to_owned(), provisioner.to_owned())));
     plan.push(
-        Op::update(&asking)
-            .else_counted([metrics::operation(&VOLUME_ERRORS, "provision", provisioner)])
+        Op::update(&annotated)
+            .with_failure_samples([metrics::operation_sample(&VOLUME_ERRORS, "provision", provisioner)])
             .on_failure(warning(&reference(claim), "ProvisioningFailed", "Error saving claim: {error}")),
     );
 }
 
 /// Returns the PV for a new volume on `node`. Its kubelet creates the directory or image for the first pod.
-fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> PersistentVolume {
-    local_volumes::new_volume(&format!("pvc-{}", claim.uid()), class, node, requested(claim, class))
+fn local_volume(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> PersistentVolume {
+    local_volumes::new_volume(&format!("pvc-{}", claim.uid()), class, node, spec_for_claim(claim, class))
 }
 
 /// Returns the spec of a new PV for `claim`, without a volume source.
-pub(super) fn requested(claim: &PersistentVolumeClaim, class: &StorageClass) -> PersistentVolumeSpec {
+pub(super) fn spec_for_claim(claim: &PersistentVolumeClaim, class: &StorageClass) -> PersistentVolumeSpec {
     let wanted = claim.spec.clone().unwrap_or_default();
     let size = wanted.resources.and_then(|resources| resources.requests).unwrap_or_default();
     PersistentVolumeSpec {
@@ -129,10 +129,10 @@ mod tests {
             "spec": {"resources": {"requests": {"storage": "1Gi"}}}}));
         let check = |provisioner: &str, node: Option<&Node>, ops: &[&str], event: &str| {
             let class = object(json!({"metadata": {"name": "c"}, "provisioner": provisioner}));
-            let mut made = Plan::default();
-            plan(&claim, &class, node, &mut made);
-            assert_eq!(made.ops.iter().map(line).collect::<Vec<_>>(), ops);
-            assert!(event_lines(&made).first().map_or("", String::as_str).starts_with(event), "{made:?}");
+            let mut op = Plan::default();
+            plan(&claim, &class, node, &mut op);
+            assert_eq!(op.ops.iter().map(line).collect::<Vec<_>>(), ops);
+            assert!(event_lines(&op).first().map_or("", String::as_str).starts_with(event), "{op:?}");
         };
         check(LOCAL, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
         check(local_volumes::limited::PROVISIONER, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
@@ -151,29 +151,29 @@ mod tests {
             let node = object(
                 json!({"metadata": {"name": "n", "annotations": node, "labels": {"kubernetes.io/hostname": "h"}}}),
             );
-            let spec = local(&PersistentVolumeClaim::default(), &class, &node).spec.expect("a spec");
+            let spec = local_volume(&PersistentVolumeClaim::default(), &class, &node).spec.expect("a spec");
             assert_eq!((spec.local.is_some(), spec.host_path.is_some()), (is_local, !is_local));
             assert_eq!(spec.node_affinity, Some(local_volumes::affinity("n", is_local.then_some("h"))));
         }
     }
 
     #[test]
-    fn a_directory_is_no_clone_and_no_device() {
+    fn data_sources_and_block_mode_are_rejected() {
         let class = object(json!({"provisioner": LOCAL}));
         let source = json!({"kind": "PersistentVolumeClaim", "name": "y"});
         let tuned = json!({"volumeAttributesClassName": "fast"});
         for spec in [tuned, json!({"dataSource": source}), json!({"volumeMode": "Block"}), json!({"selector": {}})] {
-            let mut made = Plan::default();
-            plan(&object(json!({"spec": spec})), &class, Some(&Node::default()), &mut made);
-            assert!(made.ops.is_empty() && event_lines(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
+            let mut op = Plan::default();
+            plan(&object(json!({"spec": spec})), &class, Some(&Node::default()), &mut op);
+            assert!(op.ops.is_empty() && event_lines(&op)[0].starts_with("ProvisioningFailed"), "{op:?}");
         }
     }
 
     #[test]
     fn a_waiting_claim_names_its_provisioner() {
         let annotations = BTreeMap::from(PROVISIONER_ANNOTATIONS.map(|name| (name, "example.com/p")));
-        let mut made = Plan::default();
-        request_external(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut made);
-        assert!(made.ops.is_empty() && event_lines(&made)[0].starts_with("ExternalProvisioning"), "{made:?}");
+        let mut op = Plan::default();
+        request_external(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut op);
+        assert!(op.ops.is_empty() && event_lines(&op)[0].starts_with("ExternalProvisioning"), "{op:?}");
     }
 }

@@ -22,25 +22,25 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) ->
     match claim.filter(|claim| of.uid.as_deref() == Some(claim.uid())) {
         None => release(volume, &mut plan),
         Some(claim) if volume_name(claim) == volume.name() => set_phase(volume, "Bound", None, &mut plan),
-        // It is about to be bound.
+        // The PVC is about to be bound to this PV.
         Some(claim) if volume_name(claim).is_empty() => {
-            plan.events.extend(other_mode(volume, claim).into_iter().flatten())
+            plan.events.extend(volume_mode_mismatch(volume, claim).into_iter().flatten())
         }
         Some(_) => unbind(volume, &mut plan),
     }
     plan
 }
 
-fn other_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<[Event; 2]> {
+fn volume_mode_mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<[Event; 2]> {
     let is_block = |mode: &Option<String>| mode.as_deref() == Some("Block");
-    let tell = |about, volume: String, claim: String| {
+    let event = |about, volume: String, claim: String| {
         let what = format!("PersistentVolume{volume} to requested PersistentVolumeClaim{claim}");
         warning(&about, "VolumeMismatch", format!("Cannot bind {what} due to incompatible volumeMode."))
     };
     (is_block(&volume.spec.as_ref()?.volume_mode) != is_block(&claim.spec.as_ref()?.volume_mode)).then(|| {
         [
-            tell(reference(volume), String::new(), format!(" {:?}", claim.name())),
-            tell(reference(claim), format!(" {:?}", volume.name()), String::new()),
+            event(reference(volume), String::new(), format!(" {:?}", claim.name())),
+            event(reference(claim), format!(" {:?}", volume.name()), String::new()),
         ]
     })
 }
@@ -91,8 +91,8 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
 fn fail(volume: &PersistentVolume, reason: &'static str, why: String, plan: &mut Plan) {
     if phase(volume) != "Failed" {
         let event = warning(&reference(volume), reason, &why);
-        let error = metrics::operation(&VOLUME_ERRORS, &policy(volume).to_lowercase(), &metrics::plugin(volume));
-        plan.push(Op::update_status(&with_phase(volume, "Failed", Some(why))).on_success(event).counted([error]));
+        let error = metrics::operation_sample(&VOLUME_ERRORS, &policy(volume).to_lowercase(), &metrics::plugin(volume));
+        plan.push(Op::update_status(&with_phase(volume, "Failed", Some(why))).on_success(event).with_samples([error]));
     }
 }
 
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_was_made_by_hand() {
+    fn a_statically_provisioned_pv() {
         let after = |policy: &str, phase: &str, claim: Option<Value>| {
             let spec = json!({"claimRef": {"name": "x", "uid": "u"}, "persistentVolumeReclaimPolicy": policy});
             let volume = object(json!({"metadata": {"name": "v"}, "spec": spec, "status": {"phase": phase}}));

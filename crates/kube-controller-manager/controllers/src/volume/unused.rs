@@ -26,8 +26,8 @@ pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) ->
     if known.map_or(old.phase.as_deref() != Some("Bound"), |known| known.status == status) {
         return plan;
     }
-    let mut shown = claim.clone();
-    let conditions = shown.status.get_or_insert_default().conditions.get_or_insert_default();
+    let mut updated = claim.clone();
+    let conditions = updated.status.get_or_insert_default().conditions.get_or_insert_default();
     conditions.retain(|condition| condition.type_ != UNUSED);
     conditions.push(PersistentVolumeClaimCondition {
         type_: UNUSED.to_owned(),
@@ -37,7 +37,7 @@ pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) ->
         last_transition_time: Some(time(now)),
         last_probe_time: None,
     });
-    plan.push(Op::update_status(&shown));
+    plan.push(Op::update_status(&updated));
     plan
 }
 
@@ -48,9 +48,9 @@ pub fn remove(claim: &PersistentVolumeClaim) -> Plan {
     };
     let mut plan = Plan::default();
     if claim.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(is_ours) {
-        let mut shown = claim.clone();
-        shown.status.get_or_insert_default().conditions.get_or_insert_default().retain(|it| !is_ours(it));
-        plan.push(Op::update_status(&shown));
+        let mut updated = claim.clone();
+        updated.status.get_or_insert_default().conditions.get_or_insert_default().retain(|it| !is_ours(it));
+        plan.push(Op::update_status(&updated));
     }
     plan
 }
@@ -74,8 +74,8 @@ mod tests {
         let spec = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}]});
         let pod = |phase| Arc::new(object(json!({"spec": spec, "status": {"phase": phase}})));
         let status = status(&plan(&claim, &Vec::from_iter(pod_phases.iter().map(pod)), at(0)))?;
-        let shown = |it: &Value| format!("{}={}", it["type"], it["status"]).replace('"', "");
-        Some(Vec::from_iter(status["conditions"].as_array()?.iter().map(shown)).join(" "))
+        let updated = |it: &Value| format!("{}={}", it["type"], it["status"]).replace('"', "");
+        Some(Vec::from_iter(status["conditions"].as_array()?.iter().map(updated)).join(" "))
     }
 
     #[test]

@@ -7,8 +7,8 @@ use scheduling::extension_point::Point;
 use scheduling::plugins;
 use scheduling::profile::PluginSet;
 
-const CLAIMING: &[&str] = &["VolumeBinding", "DynamicResources"];
-const PRE_FILTERING: &[&str] = &[
+const RESERVING_PLUGINS: &[&str] = &["VolumeBinding", "DynamicResources"];
+const PRE_FILTER_PLUGINS: &[&str] = &[
     "NodePorts",
     "NodeResourcesFit",
     "VolumeRestrictions",
@@ -19,11 +19,11 @@ const PRE_FILTERING: &[&str] = &[
     "NodeDeclaredFeatures",
 ];
 /// The plugins that, if enabled at the first point, must also be enabled at the second. Others work either way.
-const NEEDS: [(&str, &str, &[&str]); 4] = [
-    ("filter", "preFilter", PRE_FILTERING),
+const REQUIRED_POINTS: [(&str, &str, &[&str]); 4] = [
+    ("filter", "preFilter", PRE_FILTER_PLUGINS),
     ("score", "preScore", &["TaintToleration", "PodTopologySpread", "InterPodAffinity"]),
-    ("filter", "reserve", CLAIMING),
-    ("filter", "preBind", CLAIMING),
+    ("filter", "reserve", RESERVING_PLUGINS),
+    ("filter", "preBind", RESERVING_PLUGINS),
 ];
 
 /// Validates a profile's plugin sets, which are keyed by extension point.
@@ -32,13 +32,13 @@ pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
         check_point(point, set).with_context(|| format!("plugins.{point}"))?;
     }
     let is_on = |point: &str, plugin: &str| {
-        let is_common = sets.get("multiPoint").is_none_or(|set| set.leaves_on(plugin, true));
-        sets.get(point).map_or(is_common, |set| set.leaves_on(plugin, is_common))
+        let is_common = sets.get("multiPoint").is_none_or(|set| set.is_enabled(plugin, true));
+        sets.get(point).map_or(is_common, |set| set.is_enabled(plugin, is_common))
     };
-    for (point, needed, names) in NEEDS {
+    for (point, needed, names) in REQUIRED_POINTS {
         for &plugin in names {
-            let is_whole = !is_on(point, plugin) || is_on(needed, plugin);
-            ensure!(is_whole, "plugins.{needed}: {plugin} must be enabled here because it is enabled at {point}");
+            let is_consistent = !is_on(point, plugin) || is_on(needed, plugin);
+            ensure!(is_consistent, "plugins.{needed}: {plugin} must be enabled here because it is enabled at {point}");
         }
     }
     Ok(())
@@ -52,7 +52,7 @@ fn check_point(point: &str, set: &PluginSet) -> anyhow::Result<()> {
     );
     for (at, (name, weight)) in set.enabled.iter().enumerate() {
         ensure!(plugins::is_known(name), "plugin {name:?} does not exist");
-        ensure!(extends(name, point), "plugin {name:?} does not extend this extension point");
+        ensure!(implements_point(name, point), "plugin {name:?} does not extend this extension point");
         ensure!(set.enabled[..at].iter().all(|(other, _)| other != name), "plugin {name:?} is enabled twice");
         let is_in_range = (0..=i64::from(i32::MAX)).contains(&weight.unwrap_or(0));
         ensure!(is_in_range, "plugin {name:?} has a weight that is out of range");
@@ -60,7 +60,7 @@ fn check_point(point: &str, set: &PluginSet) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn extends(plugin: &str, point: &str) -> bool {
+fn implements_point(plugin: &str, point: &str) -> bool {
     let has = |point: Point| plugins::TABLE.iter().any(|row| row.name == plugin && row.points.contains(&point));
     match point {
         "multiPoint" => true,

@@ -22,7 +22,7 @@ use scheduling::{PodInfo, Profile};
 use super::{Binding, Core, Effect};
 use crate::metrics::Metrics;
 use crate::profiles::Profiles;
-use crate::writer::{Bound, Writer};
+use crate::writer::{BindResult, Writer};
 
 /// The built-in binders, in the order in which they run. Devices come before volumes, because an allocation can be
 /// undone and provisioning cannot. `DefaultBinder` accepts every pod, so it is last.
@@ -56,7 +56,7 @@ pub trait Binder: Debug + Sync {
     }
 
     /// The first binder that returns requests binds the pod. An extender with a `bindVerb` takes precedence.
-    fn bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> Requests<'a, Bound> {
+    fn bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> Requests<'a, BindResult> {
         None
     }
 
@@ -105,7 +105,7 @@ impl ProfileBinders {
         let binders = self.get(pod).into_iter().flat_map(|binders| binders.reserve.iter().rev());
         let started = Instant::now();
         binders.for_each(|binder| binder.unreserve(&pod.uid, node));
-        metrics.point("Unreserve", "Success", &pod.scheduler_name, started.elapsed());
+        metrics.record_extension_point("Unreserve", "Success", &pod.scheduler_name, started.elapsed());
     }
 }
 

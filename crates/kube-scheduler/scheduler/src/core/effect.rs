@@ -12,26 +12,26 @@ use crate::devices::ClaimWrites;
 use crate::extender::nodes::FilterRequest;
 use crate::extender::victims::PreemptRequest;
 use crate::pod_groups::extender_rounds::ExtenderRounds;
-use crate::queue::Taken;
+use crate::queue::Popped;
 use crate::report::Report;
-use crate::volumes::Selection;
+use crate::volumes::VolumeSelection;
 
 /// Requests to the API server or to extenders. Each variant names the method of [`Core`](super::Core) for its result.
 #[derive(Debug)]
 pub enum Effect {
-    /// Run the binding cycle, then call `bound` or `not_bound`.
+    /// Run the binding cycle, then call `binding_succeeded` or `binding_failed`.
     Bind(Binding),
     /// Report a failed attempt and evict its victims. Call `back_off` if an eviction fails.
     Report(Report),
     /// Write PV bindings, selected nodes and the pod's nominated node. Call `volume_binding_failed` if that fails.
-    BindVolumes(Selection),
-    /// Write ResourceClaims, then call `claimed`.
-    Claim(ClaimWrites),
-    /// Send the extenders' `filter` and `prioritize` requests, then call `chosen`.
+    BindVolumes(VolumeSelection),
+    /// Write ResourceClaims, then call `claims_written`.
+    WriteClaims(ClaimWrites),
+    /// Send the extenders' `filter` and `prioritize` requests, then call `nodes_filtered`.
     FilterNodes(FilterRequest),
     /// Send the extenders' `preempt` requests, then call `handle_preempt_response`.
     ProcessPreemption(PreemptRequest),
-    /// Carry out the effects for the members of a pod group.
+    /// Execute the effects for the members of a pod group.
     Group(GroupResult),
     /// Set the PodGroupScheduled condition to true. Call `group_status_failed` if that fails.
     Scheduled(Arc<PodGroup>),
@@ -46,7 +46,7 @@ pub struct Binding {
     pub volumes: Vec<(Box<str>, String)>,
     pub pod: Arc<PodInfo>,
     pub node: Arc<str>,
-    pub taken: Taken,
+    pub popped: Popped,
     pub started: Instant,
     /// The value to write to `status.extendedResourceClaimStatus` first, if any. `Some(None)` clears the field.
     pub extended: Option<Option<Box<PodExtendedResourceClaimStatus>>>,
@@ -60,5 +60,5 @@ pub struct GroupResult {
     /// The effects for the members.
     pub effects: Vec<Effect>,
     /// The message of the group's false PodGroupScheduled condition, if it was not scheduled.
-    pub refusal: Option<String>,
+    pub failure: Option<String>,
 }

@@ -14,7 +14,7 @@ use scheduling::{Event, NodeInfo, PodInfo};
 
 use super::Core;
 use crate::extender;
-use crate::queue::Place;
+use crate::queue::State;
 
 impl Core {
     /// Handles an added or updated pod. A finished pod is treated as deleted.
@@ -35,12 +35,12 @@ impl Core {
         if pod.terminating {
             self.queue.remove(&pod.uid);
             self.release_node(&pod, now);
-            self.metrics.queue(&mut self.queue);
+            self.metrics.update_queue_gauges(&mut self.queue);
             return;
         }
         let (started, gated) = (Instant::now(), self.is_gated(&pod));
         let status = if gated { "UnschedulableAndUnresolvable" } else { "Success" };
-        self.metrics.point("PreEnqueue", status, &pod.scheduler_name, started.elapsed());
+        self.metrics.record_extension_point("PreEnqueue", status, &pod.scheduler_name, started.elapsed());
         if !gated {
             self.restore_nomination(&pod);
         }
@@ -58,9 +58,9 @@ impl Core {
         }
         let event = if was_nominated.is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {
-            self.metrics.woken(event, &[place]);
+            self.metrics.record_incoming(event, &[place]);
         }
-        self.metrics.queue(&mut self.queue);
+        self.metrics.update_queue_gauges(&mut self.queue);
     }
 
     fn assigned_pod_changed(&mut self, pod: Arc<PodInfo>, now: Instant) {
@@ -94,7 +94,7 @@ impl Core {
         }
         match self.cache.remove(&mut self.snapshot, &pod.uid) {
             Some(removed) => self.requeue(Event::AssignedPodDeleted(&removed), now),
-            None => self.metrics.queue(&mut self.queue),
+            None => self.metrics.update_queue_gauges(&mut self.queue),
         }
     }
 
@@ -182,7 +182,7 @@ impl Core {
         groups.check_nomination_later(pod, is_member);
         // The removed pod may have blocked its group. Retrying one member retries them all.
         if !is_member
-            && let Some(uid) = groups.members(pod).find(|uid| self.queue.place(uid) == Some(Place::Unschedulable))
+            && let Some(uid) = groups.members(pod).find(|uid| self.queue.state(uid) == Some(State::Unschedulable))
         {
             self.queue.force_retry(uid, now);
         }
@@ -202,7 +202,7 @@ impl Core {
             }
             self.queue.put(pod, gated, now);
         }
-        self.metrics.queue(&mut self.queue);
+        self.metrics.update_queue_gauges(&mut self.queue);
     }
 
     /// Whether a `preEnqueue` plugin or an incomplete pod group keeps the pod out of the active queue.
@@ -216,11 +216,11 @@ impl Core {
     pub(super) fn requeue(&mut self, event: Event<'_>, now: Instant) {
         // Most events are about assigned pods, and matter only to pod affinity and topology spread. They skip the scan
         // unless one of those plugins has rejected a pod.
-        if !event.is_about_other_pods() || self.queue.has_pods_waiting_for_pods() {
+        if !event.only_affects_pod_counting_plugins() || self.queue.has_pods_waiting_for_pods() {
             // Hints are timed for the first pod only.
             let mut timed = Some(&self.metrics);
-            let is_victim = event.freed().is_some_and(|deleted| deleted.preempted);
-            let places = self.queue.wake(now, |pod, plugins, victims| {
+            let is_victim = event.deleted_pod().is_some_and(|deleted| deleted.preempted);
+            let places = self.queue.retry_matching(now, |pod, plugins, victims| {
                 // A preemptor waits for the last of its victims. Retried earlier, it would evict again the victims
                 // that the informer has not yet reported as terminating.
                 if is_victim && victims.iter().any(|uid| self.cache.contains(uid)) {
@@ -230,12 +230,12 @@ impl Core {
                 let hint = |plugin| profile.is_some_and(|profile| profile.hint(plugin, pod, event));
                 plugins.is_empty()
                     || match timed.take() {
-                        Some(metrics) => plugins.iter().any(|plugin| metrics.hint(plugin, event.name(), hint)),
+                        Some(metrics) => plugins.iter().any(|plugin| metrics.time_hint(plugin, event.name(), hint)),
                         None => plugins.iter().copied().any(hint),
                     }
             });
-            self.metrics.woken(event.name(), &places);
+            self.metrics.record_incoming(event.name(), &places);
         }
-        self.metrics.queue(&mut self.queue);
+        self.metrics.update_queue_gauges(&mut self.queue);
     }
 }

@@ -20,7 +20,7 @@ use scheduling::{Event, Outcome, PodInfo};
 use super::Core;
 use crate::extender::victims::{PreemptRequest, Victims, select_candidate};
 use crate::pod_groups;
-use crate::queue::{Failure, Place};
+use crate::queue::{Failure, State};
 use crate::report::Report;
 
 impl Core {
@@ -34,7 +34,7 @@ impl Core {
         now: Instant,
     ) -> Option<Report> {
         let PreemptRequest { pod, diagnosis, clock, .. } = request;
-        if self.queue.place(&pod.uid) != Some(Place::InFlight) {
+        if self.queue.state(&pod.uid) != Some(State::InFlight) {
             return None;
         }
         let post = match response {
@@ -68,7 +68,7 @@ impl Core {
         let is_in_same_cycle = |other: &PodInfo| {
             self.groups.as_ref().is_some_and(|groups| groups.needs_group_cycle(pod, &self.cache))
                 && pod_groups::key_of(other) == pod_groups::key_of(pod)
-                && self.queue.place(&other.uid) == Some(Place::InFlight)
+                && self.queue.state(&other.uid) == Some(State::InFlight)
         };
         let lower = self.snapshot.nominated(node).iter().filter(|other| other.priority < pod.priority);
         let demoted = Vec::from_iter(lower.filter(|other| !is_in_same_cycle(other)).cloned());

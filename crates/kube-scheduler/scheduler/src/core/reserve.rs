@@ -14,9 +14,9 @@ use scheduling::{Event, PodInfo};
 use super::binder::Binders;
 use super::{Binding, Core, Effect};
 use crate::devices::{ClaimWriteResult, ClaimWrites};
-use crate::queue::{Failure, Taken};
+use crate::queue::{Failure, Popped};
 use crate::report::Report;
-use crate::volumes::Selection;
+use crate::volumes::VolumeSelection;
 use crate::{devices, volumes};
 
 impl Core {
@@ -24,11 +24,11 @@ impl Core {
     pub(super) fn reserve_and_permit(
         &mut self,
         node: Arc<str>,
-        taken: Taken,
+        popped: Popped,
         started: Instant,
         now: Instant,
     ) -> Effect {
-        let pod = taken.pod.clone();
+        let pod = popped.pod.clone();
         let binders = self.binders.get(&pod).expect("only pods with a profile are queued").clone();
         self.clear_nomination(&pod, Some(&node), now);
         if let Some(effect) = self.run_reserve(&binders, &pod, &node, now).or_else(|| self.run_permit(&pod, &node, now))
@@ -41,7 +41,7 @@ impl Core {
         let info = self.snapshot.node(&node).filter(|_| self.profiles.allocates_devices(&pod));
         let extended = info.and_then(|info| Some(extended_status(&self.snapshot.devices, &pod, info)?.map(Box::new)));
         let volumes = volumes::bound_pvs(&self.profiles, &self.snapshot.storage, &pod);
-        Effect::Bind(Binding { volumes, pod, node, taken, started, extended, binders })
+        Effect::Bind(Binding { volumes, pod, node, popped, started, extended, binders })
     }
 
     /// Runs the `reserve` plugins up to the first that fails or makes the pod wait. Returns `None` if none does.
@@ -49,7 +49,7 @@ impl Core {
         let (started, mut all) = (Instant::now(), binders.reserve.iter());
         let first = all.find_map(|binder| Some((binder.name(), binder.reserve(self, pod, node, now).transpose()?)));
         let status = if matches!(first, Some((_, Err(_)))) { "Error" } else { "Success" };
-        self.metrics.point("Reserve", status, &pod.scheduler_name, started.elapsed());
+        self.metrics.record_extension_point("Reserve", status, &pod.scheduler_name, started.elapsed());
         let (name, result) = first?;
         let message = |error| format!("running Reserve plugin {name:?}: {error}");
         Some(result.unwrap_or_else(|error| self.reject(pod.clone(), node, Failure::Error, message(error), now)))
@@ -65,23 +65,23 @@ impl Core {
             Some((_, Permit::Deny(_))) => "Unschedulable",
             _ => "Success",
         };
-        self.metrics.point("Permit", status, &pod.scheduler_name, started.elapsed());
+        self.metrics.record_extension_point("Permit", status, &pod.scheduler_name, started.elapsed());
         let (plugin, reason) = match verdict {
             None | Some((_, Permit::Allow)) => {
-                since.inspect(|_| self.metrics.permit("Success", waited));
+                since.inspect(|_| self.metrics.record_permit_wait("Success", waited));
                 return None;
             }
             Some((plugin, Permit::Wait(timeout))) if waited < timeout => {
                 self.waiting_pods.add(&mut self.snapshot, pod, node, now).wait_for_permit(since.unwrap_or(now));
                 self.queue.wait(&pod.uid, plugin, timeout - waited, now);
-                return Some(Effect::BindVolumes(Selection::of_node(pod.clone(), node.clone())));
+                return Some(Effect::BindVolumes(VolumeSelection::of_node(pod.clone(), node.clone())));
             }
             Some((plugin, Permit::Wait(timeout))) => {
                 (plugin, format!("rejected due to timeout after waiting {timeout:?} at plugin {plugin}"))
             }
             Some((plugin, Permit::Deny(rejection))) => (plugin, rejection.to_string()),
         };
-        since.inspect(|_| self.metrics.permit("Unschedulable", waited));
+        since.inspect(|_| self.metrics.record_permit_wait("Unschedulable", waited));
         let message = format!("0/{} nodes are available: 1 {reason}.", self.snapshot.nodes().len());
         Some(self.reject(pod.clone(), node, Failure::Unschedulable(vec![plugin]), message, now))
     }
@@ -121,7 +121,7 @@ impl Core {
     /// Handles a failed [`Effect::BindVolumes`] by reverting the assumed PVs and PVCs.
     ///
     /// Returns `None` if the pod was deleted or is already in another scheduling cycle.
-    pub fn volume_binding_failed(&mut self, selection: &Selection, why: &str, now: Instant) -> Option<Report> {
+    pub fn volume_binding_failed(&mut self, selection: &VolumeSelection, why: &str, now: Instant) -> Option<Report> {
         if !selection.volumes.is_empty() {
             self.volumes_changed(|storage| volumes::revert_pvs(storage, &selection.volumes), now);
         }
@@ -130,39 +130,39 @@ impl Core {
                 self.claim_changed(key, Some(original), now);
             }
         }
-        let taken = self.queue.take(&selection.pod.uid, now)?;
-        Some(self.fail_volume_binding(taken.pod, why, now))
+        let popped = self.queue.take(&selection.pod.uid, now)?;
+        Some(self.fail_volume_binding(popped.pod, why, now))
     }
 
     /// Releases the node of a pod in flight, and retries the pod after a back-off.
     pub(super) fn fail_volume_binding(&mut self, pod: Arc<PodInfo>, error: &str, now: Instant) -> Report {
-        self.metrics.attempt("error", &pod.scheduler_name, self.waiting_pods.waited(&pod.uid, now));
+        self.metrics.record_attempt("error", &pod.scheduler_name, self.waiting_pods.waited(&pod.uid, now));
         self.waiting_pods.record_wait(&pod, "Error", &self.profiles, &self.metrics, now);
-        self.metrics.volumes_failed();
+        self.metrics.record_volume_error();
         self.release_node(&pod, now);
         self.queue.fail(&pod.uid, Failure::Error, now);
         let message = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {error}");
         Report::clearing_nomination(pod, "SchedulerError", message)
     }
 
-    /// Handles the results of [`Effect::Claim`], one for each step. If all succeeded, the pod is retried at once.
-    pub fn claimed(&mut self, claiming: &ClaimWrites, outcomes: Vec<ClaimWriteResult>, now: Instant) {
-        let uid = &claiming.pod.uid;
+    /// Handles the results of [`Effect::WriteClaims`], one for each step. If all succeeded, the pod is retried at once.
+    pub fn claims_written(&mut self, writes: &ClaimWrites, outcomes: Vec<ClaimWriteResult>, now: Instant) {
+        let uid = &writes.pod.uid;
         let is_cached = |claim: &Arc<ResourceClaim>| self.snapshot.devices.is_current(&devices::key(claim), claim);
-        if claiming.waits_on.is_some() {
+        if writes.awaited_node.is_some() {
             // Nothing was written, and `reserve` has already returned the pod to the queue.
         } else if outcomes.iter().any(|outcome| outcome.error.is_some()) {
-            self.release_node(&claiming.pod, now);
+            self.release_node(&writes.pod, now);
             self.queue.fail(uid, Failure::Error, now);
-        } else if matches!(&claiming.steps[..], [Step::Discard(claim)] if is_cached(claim)) {
+        } else if matches!(&writes.steps[..], [Step::Discard(claim)] if is_cached(claim)) {
             // The informer's event for the deleted ResourceClaim will requeue the pod.
             self.queue.fail(uid, Failure::Unschedulable(vec![dynamic_resources::NAME]), now);
         } else {
             self.queue.resume(uid, now);
         }
-        for (step, ClaimWriteResult { claim, error }) in claiming.steps.iter().zip(outcomes) {
+        for (step, ClaimWriteResult { claim, error }) in writes.steps.iter().zip(outcomes) {
             if step.claim().metadata.uid.is_none() {
-                self.metrics.claim_made(error.is_none());
+                self.metrics.record_claim_creation(error.is_none());
             }
             let key = devices::key(step.claim());
             if let Some(freed) = devices::finish_write(&mut self.snapshot.devices, &key, step, claim) {
@@ -172,19 +172,19 @@ impl Core {
     }
 
     /// Handles a successful [`Effect::Bind`]. The pod stays assumed until the informer reports it, however late.
-    pub fn bound(&mut self, binding: &Binding, now: Instant) {
-        self.metrics.attempt("scheduled", &binding.pod.scheduler_name, binding.started.elapsed());
-        self.metrics.scheduled(&binding.taken, now);
+    pub fn binding_succeeded(&mut self, binding: &Binding, now: Instant) {
+        self.metrics.record_attempt("scheduled", &binding.pod.scheduler_name, binding.started.elapsed());
+        self.metrics.record_scheduled(&binding.popped, now);
         self.queue.remove(&binding.pod.uid);
         if let Some(groups) = &mut self.groups {
             groups.record_bound(&binding.pod, now);
         }
-        self.metrics.queue(&mut self.queue);
+        self.metrics.update_queue_gauges(&mut self.queue);
     }
 
     /// Handles a failed [`Effect::Bind`] by forgetting the assumed pod. Unless the pod is `gone`, it is retried.
-    pub fn not_bound(&mut self, binding: &Binding, gone: bool, now: Instant) {
-        self.metrics.attempt("error", &binding.pod.scheduler_name, binding.started.elapsed());
+    pub fn binding_failed(&mut self, binding: &Binding, gone: bool, now: Instant) {
+        self.metrics.record_attempt("error", &binding.pod.scheduler_name, binding.started.elapsed());
         let uid = &binding.pod.uid;
         if self.cache.assumed_node(uid).is_some() {
             self.cache.remove(&mut self.snapshot, uid);

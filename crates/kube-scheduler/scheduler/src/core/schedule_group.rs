@@ -13,12 +13,12 @@ use scheduling::storage::Claims;
 use scheduling::{Outcome, PodInfo};
 
 use super::{Core, Effect, GroupResult};
-use crate::extender::nodes::Choice;
+use crate::extender::nodes::FilterResponse;
 use crate::extender::victims::Victims;
 use crate::pod_groups::PendingGroup;
 use crate::pod_groups::extender_rounds::ExtenderRounds;
 use crate::pod_groups::simulation::{Placement, Simulation};
-use crate::queue::{Failure, Taken};
+use crate::queue::{Failure, Popped};
 use crate::report::Report;
 use crate::{devices, volumes};
 
@@ -29,10 +29,10 @@ const MIXED: &str = "pods in the pod group specify different schedulers in spec.
 const UNSCHEDULABLE: &str = "pod group is unschedulable";
 
 /// The members of one cycle, each with its simulated placement.
-type Placed = Vec<(Taken, Placement)>;
+type Placements = Vec<(Popped, Placement)>;
 
 impl Core {
-    pub(super) fn schedule_group(&mut self, first: Taken, now: Instant) -> Effect {
+    pub(super) fn schedule_group(&mut self, first: Popped, now: Instant) -> Effect {
         let (pod, started) = (first.pod.clone(), Instant::now());
         let group = self.groups.as_ref().and_then(|groups| groups.pending(&pod, &self.cache));
         let group = group.expect("the pod needs a group cycle");
@@ -46,22 +46,22 @@ impl Core {
         for member in &members {
             self.revalidate_reservation(&member.pod, now);
         }
-        members.sort_by_key(|taken| (Reverse(taken.pod.priority), taken.pod.created, taken.pod.name.clone()));
+        members.sort_by_key(|popped| (Reverse(popped.pod.priority), popped.pod.created, popped.pod.name.clone()));
 
         let rounds = self.groups.as_mut().and_then(|groups| groups.extender_rounds(&pod));
         let mut rounds = rounds.map(std::mem::take).unwrap_or_default();
         let Core { snapshot, algorithm, profiles, extenders, metrics, waiting_pods, .. } = self;
         let simulation = Simulation::new(snapshot, algorithm, profiles, extenders, &mut rounds, metrics);
         let placements = simulation.run(&members, group.needed, waiting_pods);
-        self.metrics.group_algorithm(started.elapsed());
+        self.metrics.record_group_algorithm(started.elapsed());
         if rounds.has_requests() {
             rounds.members = members;
             return Effect::CallGroupExtenders(rounds);
         }
 
-        let placed = Placed::from_iter(members.into_iter().zip(placements));
-        let fitting = || placed.iter().filter_map(|(taken, placement)| Some((&taken.pod, placement.free_node()?)));
-        let (effects, refusal) = if fitting().filter(|(pod, node)| self.can_bind(pod, node)).count() >= group.needed {
+        let placed = Placements::from_iter(members.into_iter().zip(placements));
+        let fitting = || placed.iter().filter_map(|(popped, placement)| Some((&popped.pod, placement.free_node()?)));
+        let (effects, failure) = if fitting().filter(|(pod, node)| self.can_bind(pod, node)).count() >= group.needed {
             (self.bind_members(placed, started, now), None)
         } else if fitting().count() >= group.needed {
             (self.reserve_members(placed, started, now), Some(AWAITS_CLAIMS))
@@ -70,13 +70,13 @@ impl Core {
             let reason = if preempt { AWAITS_VICTIMS } else { UNSCHEDULABLE };
             (self.reject_members(placed, reason, preempt, now), Some(reason))
         };
-        if rounds.is_inconclusive() && refusal.is_some() {
+        if rounds.is_inconclusive() && failure.is_some() {
             self.back_off(&pod, now);
         }
-        let result = if refusal.is_none() { "scheduled" } else { "unschedulable" };
-        self.metrics.group_attempt(result, &pod.scheduler_name, started.elapsed());
-        self.metrics.queue(&mut self.queue);
-        Effect::Group(GroupResult { group: group.object, effects, refusal: refusal.map(str::to_owned) })
+        let result = if failure.is_none() { "scheduled" } else { "unschedulable" };
+        self.metrics.record_group_attempt(result, &pod.scheduler_name, started.elapsed());
+        self.metrics.update_queue_gauges(&mut self.queue);
+        Effect::Group(GroupResult { group: group.object, effects, failure: failure.map(str::to_owned) })
     }
 
     /// Skips the cycle because a member names another scheduler, is in flight, or has failed with an error. The group
@@ -88,7 +88,7 @@ impl Core {
             self.release_node(&pod, now);
             effects.push(Effect::Report(Report::clearing_nomination(pod, "Unschedulable", reason.to_owned())));
         }
-        Effect::Group(GroupResult { group: group.object, effects, refusal: Some(reason.to_owned()) })
+        Effect::Group(GroupResult { group: group.object, effects, failure: Some(reason.to_owned()) })
     }
 
     /// Whether the pod's volumes and devices are ready on `node`, and the `permit` plugins allow the binding.
@@ -100,37 +100,37 @@ impl Core {
     }
 
     /// Proceeds with every member that fits. The others return to the active queue, to be scheduled individually.
-    fn bind_members(&mut self, placed: Placed, started: Instant, now: Instant) -> Vec<Effect> {
+    fn bind_members(&mut self, placed: Placements, started: Instant, now: Instant) -> Vec<Effect> {
         if let Some((groups, (member, _))) = self.groups.as_mut().zip(placed.first()) {
             groups.forget_former_members(&member.pod);
         }
         let mut effects = Vec::new();
-        for (taken, placement) in placed {
+        for (popped, placement) in placed {
             let Placement::Fits(node) = placement else {
-                self.queue.resume(&taken.pod.uid, now);
+                self.queue.resume(&popped.pod.uid, now);
                 continue;
             };
-            self.metrics.permit("Success", self.waiting_pods.waited(&taken.pod.uid, now));
-            effects.push(self.reserve_and_permit(node, taken, started, now));
+            self.metrics.record_permit_wait("Success", self.waiting_pods.waited(&popped.pod.uid, now));
+            effects.push(self.reserve_and_permit(node, popped, started, now));
         }
         effects
     }
 
     /// Reserves a node for every member that fits, and starts the writes for volumes and devices. Those can still fail,
     /// so no member is bound until enough are ready.
-    fn reserve_members(&mut self, placed: Placed, started: Instant, now: Instant) -> Vec<Effect> {
+    fn reserve_members(&mut self, placed: Placements, started: Instant, now: Instant) -> Vec<Effect> {
         let mut effects = Vec::new();
-        for (taken, placement) in placed {
+        for (popped, placement) in placed {
             match placement.free_node() {
-                Some(node) if !self.can_bind(&taken.pod, node) => {
-                    effects.push(self.reserve_and_permit(node.clone(), taken, started, now));
+                Some(node) if !self.can_bind(&popped.pod, node) => {
+                    effects.push(self.reserve_and_permit(node.clone(), popped, started, now));
                 }
                 node => {
                     if let Some(node) = node {
-                        self.waiting_pods.add(&mut self.snapshot, &taken.pod, node, now);
+                        self.waiting_pods.add(&mut self.snapshot, &popped.pod, node, now);
                     }
                     let plugins = [volume_binding::NAME].into_iter().chain(placement.unschedulable_plugins()).collect();
-                    self.queue.fail(&taken.pod.uid, Failure::Unschedulable(plugins), now);
+                    self.queue.fail(&popped.pod.uid, Failure::Unschedulable(plugins), now);
                 }
             }
         }
@@ -139,9 +139,9 @@ impl Core {
 
     /// Marks every member unschedulable, with the plugins that rejected any of them. Victims are evicted and nodes are
     /// nominated only with `preempt`, which means that doing so makes room for enough members.
-    fn reject_members(&mut self, placed: Placed, reason: &str, preempt: bool, now: Instant) -> Vec<Effect> {
+    fn reject_members(&mut self, placed: Placements, reason: &str, preempt: bool, now: Instant) -> Vec<Effect> {
         let plugins = BTreeSet::from_iter(placed.iter().flat_map(|(_, placement)| placement.unschedulable_plugins()));
-        let reject = |(taken, placement): (Taken, _)| self.reject_member(taken.pod, placement, reason, preempt, now);
+        let reject = |(popped, placement): (Popped, _)| self.reject_member(popped.pod, placement, reason, preempt, now);
         let reports = Vec::from_iter(placed.into_iter().map(reject));
         for report in reports.iter().filter(|report| report.release.is_none()) {
             self.queue.fail(&report.pod.uid, Failure::Unschedulable(plugins.iter().copied().collect()), now);
@@ -158,7 +158,7 @@ impl Core {
         now: Instant,
     ) -> Report {
         if self.waiting_pods.contains(&pod.uid) {
-            self.metrics.permit("Unschedulable", self.waiting_pods.waited(&pod.uid, now));
+            self.metrics.record_permit_wait("Unschedulable", self.waiting_pods.waited(&pod.uid, now));
             self.release_node(&pod, now);
         }
         let message = placement.failure().and_then(Outcome::message).unwrap_or_else(|| group_reason.to_owned());
@@ -181,14 +181,14 @@ impl Core {
     pub fn handle_group_responses(
         &mut self,
         mut exchange: ExtenderRounds,
-        choices: Vec<Choice>,
+        choices: Vec<FilterResponse>,
         victims: Vec<Result<Victims, String>>,
         now: Instant,
     ) {
         exchange.record_responses(choices, victims);
         let members = std::mem::take(&mut exchange.members);
-        members.iter().for_each(|taken| self.queue.resume(&taken.pod.uid, now));
-        if let Some(rounds) = members.first().and_then(|taken| self.groups.as_mut()?.extender_rounds(&taken.pod)) {
+        members.iter().for_each(|popped| self.queue.resume(&popped.pod.uid, now));
+        if let Some(rounds) = members.first().and_then(|popped| self.groups.as_mut()?.extender_rounds(&popped.pod)) {
             *rounds = exchange;
         }
     }

@@ -12,37 +12,37 @@ use scheduling::{Outcome, PodInfo};
 
 use super::{Core, Effect};
 use crate::extender;
-use crate::extender::nodes::{Choice, FilterRequest};
+use crate::extender::nodes::{FilterRequest, FilterResponse};
 use crate::extender::victims::PreemptRequest;
-use crate::queue::{Failure, Place, Taken};
+use crate::queue::{Failure, Popped, State};
 use crate::report::Report;
 
 impl Core {
     /// Pops the next pod. A pod whose group became incomplete while the pod was in flight is gated instead.
-    pub(super) fn next_pod(&mut self, now: Instant) -> Option<Taken> {
+    pub(super) fn next_pod(&mut self, now: Instant) -> Option<Popped> {
         loop {
-            let taken = self.queue.pop(now)?;
-            if !self.groups.as_ref().is_some_and(|groups| groups.is_incomplete(&taken.pod)) {
-                return Some(taken);
+            let popped = self.queue.pop(now)?;
+            if !self.groups.as_ref().is_some_and(|groups| groups.is_incomplete(&popped.pod)) {
+                return Some(popped);
             }
-            self.release_node(&taken.pod, now);
-            self.queue.resume(&taken.pod.uid, now);
-            self.queue.put(taken.pod, true, now);
+            self.release_node(&popped.pod, now);
+            self.queue.resume(&popped.pod.uid, now);
+            self.queue.put(popped.pod, true, now);
         }
     }
 
-    pub(super) fn schedule_one(&mut self, taken: Taken, now: Instant) -> Effect {
-        let (pod, started, seed) = (taken.pod.clone(), Instant::now(), self.algorithm.next_seed());
+    pub(super) fn schedule_one(&mut self, popped: Popped, now: Instant) -> Effect {
+        let (pod, started, seed) = (popped.pod.clone(), Instant::now(), self.algorithm.next_seed());
         let (profile, has_extenders) = (self.profiles.of_queued(&pod), extender::any_interested(&self.extenders, &pod));
         match self.algorithm.schedule(profile, &self.snapshot, &pod, seed, has_extenders, &self.metrics) {
-            Outcome::Bind(node) => self.reserve_and_permit(node, taken, started, now),
+            Outcome::Bind(node) => self.reserve_and_permit(node, popped, started, now),
             Outcome::Candidates(nodes) => {
                 let (candidates, clock) = (nodes.into_iter().map(|(node, _)| node).collect(), self.snapshot.clock());
-                Effect::FilterNodes(FilterRequest { pod, candidates, taken, started, seed, clock })
+                Effect::FilterNodes(FilterRequest { pod, candidates, popped, started, seed, clock })
             }
             outcome => {
                 let result = if outcome.is_error() { "error" } else { "unschedulable" };
-                self.metrics.attempt(result, &pod.scheduler_name, started.elapsed());
+                self.metrics.record_attempt(result, &pod.scheduler_name, started.elapsed());
                 self.handle_no_feasible_node(pod, outcome, now)
             }
         }
@@ -51,33 +51,33 @@ impl Core {
     /// Continues a scheduling cycle with the extenders' response to [`Effect::FilterNodes`].
     ///
     /// Returns `None` if the pod was deleted, or if the accepted nodes no longer fit and the pod will be retried.
-    pub fn chosen(&mut self, asked: FilterRequest, choice: Choice, now: Instant) -> Option<Effect> {
-        let (pod, elapsed) = (asked.pod.clone(), asked.started.elapsed());
-        if self.queue.place(&pod.uid) != Some(Place::InFlight) {
+    pub fn nodes_filtered(&mut self, request: FilterRequest, choice: FilterResponse, now: Instant) -> Option<Effect> {
+        let (pod, elapsed) = (request.pod.clone(), request.started.elapsed());
+        if self.queue.state(&pod.uid) != Some(State::InFlight) {
             return None;
         }
         let (result, effect) = match choice {
-            Choice::Nodes(_) => {
+            FilterResponse::Nodes(_) => {
                 // Several pods wait for extenders at once. With their old scores, all would select the same node.
-                let rescore = |profile| self.algorithm.rescore(profile, &self.snapshot, &pod, asked.seed);
+                let rescore = |profile| self.algorithm.rescore(profile, &self.snapshot, &pod, request.seed);
                 let feasible = self.profiles.get(&pod).map(rescore).unwrap_or_default();
-                let Some(node) = choice.select_node(feasible, asked.seed) else {
+                let Some(node) = choice.select_node(feasible, request.seed) else {
                     self.queue.fail(&pod.uid, Failure::Error, now);
                     return None;
                 };
-                return Some(self.reserve_and_permit(node, asked.taken, asked.started, now));
+                return Some(self.reserve_and_permit(node, request.popped, request.started, now));
             }
-            Choice::Unfit(_) => ("unschedulable", self.handle_extender_rejection(&asked, &choice, now)),
-            Choice::Failed(error) => {
+            FilterResponse::Unfit(_) => ("unschedulable", self.handle_extender_rejection(&request, &choice, now)),
+            FilterResponse::Failed(error) => {
                 self.queue.fail(&pod.uid, Failure::Error, now);
                 ("error", Effect::Report(Report::new(pod.clone(), "SchedulerError", error)))
             }
         };
-        self.metrics.attempt(result, &pod.scheduler_name, elapsed);
+        self.metrics.record_attempt(result, &pod.scheduler_name, elapsed);
         Some(effect)
     }
 
-    fn handle_extender_rejection(&mut self, request: &FilterRequest, choice: &Choice, now: Instant) -> Effect {
+    fn handle_extender_rejection(&mut self, request: &FilterRequest, choice: &FilterResponse, now: Instant) -> Effect {
         let pod = request.pod.clone();
         // A nominated node that fits is the only candidate. Clear the nomination, so that the retry tries other nodes.
         if self.snapshot.nomination(&pod.uid).is_some_and(|node| request.candidates.contains(&node.into())) {
@@ -117,9 +117,9 @@ impl Core {
             _ => (Box::default(), PostFilter { nomination: Nomination::Clear, ..PostFilter::default() }),
         };
         if post.attempted {
-            self.metrics.preemption(post.victims.len());
+            self.metrics.record_preemption(post.victims.len());
         }
-        self.queue.note_victims(&pod.uid, &post.victims);
+        self.queue.record_victims(&pod.uid, &post.victims);
         let demoted = self.nominate(&pod, &post.nomination, now);
         let (reason, failure) = match diagnosis.error {
             Some(_) => ("SchedulerError", Failure::Error),
@@ -136,7 +136,7 @@ impl Core {
     /// Retries an unschedulable pod after a back-off, because no queueing hint will requeue it. This is needed when an
     /// eviction or an extender call has failed.
     pub fn back_off(&mut self, pod: &PodInfo, now: Instant) {
-        if self.queue.place(&pod.uid) == Some(Place::Unschedulable) {
+        if self.queue.state(&pod.uid) == Some(State::Unschedulable) {
             self.queue.take(&pod.uid, now);
             self.queue.fail(&pod.uid, Failure::Error, now);
         }

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::devices::ClaimWriteResult;
-use crate::extender::nodes::Choice;
-use crate::queue::Place;
+use crate::extender::nodes::FilterResponse;
+use crate::queue::State;
 use crate::report::Report;
 use crate::testing::{on, pod};
 
@@ -74,19 +74,19 @@ fn what_extenders_choose_must_still_fit() {
     let consult = |fixture: &mut Fixture, name: &str| {
         fixture.pod(&pod(name, 600, 0));
         match fixture.step() {
-            Some(Effect::FilterNodes(asked)) => asked,
+            Some(Effect::FilterNodes(request)) => request,
             other => panic!("expected a consultation: {other:?}"),
         }
     };
     let (first, second) = (consult(&mut fixture, "first"), consult(&mut fixture, "second"));
     assert_eq!((first.candidates.len(), second.candidates.len()), (2, 2));
-    let chosen = fixture.core.chosen(first, Choice::Nodes([("a".into(), 0)].into()), fixture.now);
-    assert!(matches!(&chosen, Some(Effect::Bind(binding)) if &*binding.node == "a"), "{chosen:?}");
+    let effect = fixture.core.nodes_filtered(first, FilterResponse::Nodes([("a".into(), 0)].into()), fixture.now);
+    assert!(matches!(&effect, Some(Effect::Bind(binding)) if &*binding.node == "a"), "{effect:?}");
     assert!(
-        fixture.core.chosen(second, Choice::Nodes([("a".into(), 0)].into()), fixture.now).is_none(),
+        fixture.core.nodes_filtered(second, FilterResponse::Nodes([("a".into(), 0)].into()), fixture.now).is_none(),
         "it has no room any more"
     );
-    assert_eq!(fixture.core.queue.count(Place::Backoff), 1);
+    assert_eq!(fixture.core.queue.count(State::Backoff), 1);
 }
 
 #[test]
@@ -94,8 +94,8 @@ fn extenders_are_asked_again_when_annotations_change() {
     let mut fixture = Fixture::new(&["n"]);
     fixture.core.extenders = vec![crate::extender::ExtenderConfig::default()];
     let refuse = |fixture: &mut Fixture| {
-        let Some(Effect::FilterNodes(asked)) = fixture.step() else { panic!("expected a consultation") };
-        fixture.core.chosen(asked, Choice::Unfit(Default::default()), fixture.now);
+        let Some(Effect::FilterNodes(request)) = fixture.step() else { panic!("expected a consultation") };
+        fixture.core.nodes_filtered(request, FilterResponse::Unfit(Default::default()), fixture.now);
         assert!(fixture.step().is_none());
     };
     fixture.pod(&pod("p", 100, 0));
@@ -117,7 +117,7 @@ fn an_assumed_pod_counts_until_it_is_seen_bound() {
     fixture.pod(&first);
     let binding = fixture.binding();
     assert_eq!((&*binding.node, fixture.milli_cpu("n")), ("n", 600));
-    fixture.core.bound(&binding, fixture.now);
+    fixture.core.binding_succeeded(&binding, fixture.now);
     fixture.pod(&on(&first, "n"));
     assert_eq!(fixture.milli_cpu("n"), 600);
     fixture.pod(&pod("second", 600, 0));
@@ -130,13 +130,13 @@ fn an_assumed_pod_counts_until_it_is_seen_bound() {
 }
 
 #[test]
-fn a_failed_binding_gives_the_place_back_and_is_retried() {
+fn a_failed_binding_releases_the_node_and_is_retried() {
     let mut fixture = Fixture::new(&["n"]);
     fixture.pod(&pod("a", 600, 0));
     let binding = fixture.binding();
     fixture.pod(&pod("b", 600, 0));
     fixture.report();
-    fixture.core.not_bound(&binding, false, fixture.now);
+    fixture.core.binding_failed(&binding, false, fixture.now);
     assert_eq!(fixture.milli_cpu("n"), 0);
     // The resources that `a` released requeue `b`, while `a` backs off.
     assert_eq!(&*fixture.binding().pod.name, "b");
@@ -151,7 +151,7 @@ fn a_pod_that_was_bound_counts_until_it_is_deleted() {
     let mut fixture = Fixture::new(&["n"]);
     fixture.pod(&pod("a", 600, 0));
     let binding = fixture.binding();
-    fixture.core.bound(&binding, fixture.now);
+    fixture.core.binding_succeeded(&binding, fixture.now);
     fixture.now += Duration::from_secs(3600);
     assert!(fixture.step().is_none());
     assert_eq!(fixture.milli_cpu("n"), 600);
@@ -173,7 +173,7 @@ fn an_event_requeues_only_pods_that_it_can_help() {
 }
 
 #[test]
-fn preemption_evicts_promises_and_then_binds() {
+fn preemption_evicts_nominates_and_then_binds() {
     let mut fixture = Fixture::new(&["n"]);
     let low = on(&pod("low", 800, 1), "n");
     fixture.pod(&low);
@@ -204,7 +204,7 @@ fn a_nomination_is_cleared_when_the_last_node_is_deleted() {
 }
 
 #[test]
-fn a_higher_promise_takes_over_a_lower_one() {
+fn a_higher_priority_nomination_replaces_a_lower_one() {
     let mut fixture = Fixture::new(&["n"]);
     fixture.pod(&on(&pod("victim", 800, 1), "n"));
     fixture.pod(&pod("mid", 800, 5));
@@ -226,7 +226,7 @@ fn room_that_was_kept_for_a_demoted_pod_goes_to_others() {
     fixture.pod(&pod("top", 500, 9));
     assert_eq!(fixture.report().demoted.len(), 1);
     fixture.pod(&mid);
-    assert_eq!(fixture.core.queue.place("small"), Some(Place::Backoff));
+    assert_eq!(fixture.core.queue.state("small"), Some(State::Backoff));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_pod_deleted_while_being_bound_leaves_nothing_behind() {
     fixture.pod(&a);
     let binding = fixture.binding();
     fixture.core.pod_deleted(&a, fixture.now);
-    fixture.core.not_bound(&binding, true, fixture.now);
+    fixture.core.binding_failed(&binding, true, fixture.now);
     assert_eq!((fixture.milli_cpu("n"), fixture.core.deadline()), (0, None));
     assert_eq!(fixture.core.cache_sizes(), (1, 0, 0));
 }
@@ -268,7 +268,7 @@ fn the_same_seed_makes_the_same_choices() {
 }
 
 /// A pod for two fifths of a node, with a claim that has this status.
-fn claiming(fixture: &mut Fixture, name: &str, status: Value) -> Arc<PodInfo> {
+fn pod_with_claim(fixture: &mut Fixture, name: &str, status: Value) -> Arc<PodInfo> {
     let claim = json!({"metadata": {"namespace": "default", "name": "c", "uid": "c"}, "spec": {}, "status": status});
     let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
     fixture.core.device_claim_changed(&("default".into(), "c".into()), Some(claim), fixture.now);
@@ -283,7 +283,7 @@ fn claiming(fixture: &mut Fixture, name: &str, status: Value) -> Arc<PodInfo> {
 #[test]
 fn a_pod_is_not_tried_while_its_claim_is_being_released() {
     let mut fixture = Fixture::new(&["a"]);
-    claiming(&mut fixture, "p", json!({"allocation": {"nodeSelector": {"nodeSelectorTerms": []}}}));
+    pod_with_claim(&mut fixture, "p", json!({"allocation": {"nodeSelector": {"nodeSelectorTerms": []}}}));
     assert!(fixture.report().release.is_some());
     fixture.node("b", json!({}));
     assert!(fixture.step().is_none());
@@ -292,15 +292,15 @@ fn a_pod_is_not_tried_while_its_claim_is_being_released() {
 #[test]
 fn pods_that_share_a_claim_write_it_in_turn_and_room_that_was_kept_comes_free() {
     let mut fixture = Fixture::new(&["a"]);
-    let pods = ["p", "q", "r"].map(|name| claiming(&mut fixture, name, json!({"allocation": {}})));
+    let pods = ["p", "q", "r"].map(|name| pod_with_claim(&mut fixture, name, json!({"allocation": {}})));
     let steps = [fixture.step(), fixture.step()].map(|effect| match effect {
-        Some(Effect::Claim(mut claiming)) => claiming.steps.remove(0),
+        Some(Effect::WriteClaims(mut writes)) => writes.steps.remove(0),
         other => panic!("expected steps: {other:?}"),
     });
     assert!(matches!(steps, [Step::Reserve(_), Step::Await(_)]), "{steps:?}");
     assert!(fixture.report().message.contains("Insufficient cpu"));
     fixture.core.pod_deleted(&pods[1], fixture.now);
-    assert!(matches!(fixture.step(), Some(Effect::Claim(claiming)) if claiming.pod.uid == pods[2].uid));
+    assert!(matches!(fixture.step(), Some(Effect::WriteClaims(writes)) if writes.pod.uid == pods[2].uid));
 }
 
 #[test]
@@ -308,17 +308,17 @@ fn pods_that_are_with_extenders_together_still_spread() {
     let mut fixture = Fixture::new(&["a", "b", "c"]);
     fixture.core.extenders = vec![crate::extender::ExtenderConfig::default()];
     ["1", "2", "3", "4"].iter().for_each(|name| fixture.pod(&pod(name, 300, 0)));
-    let asked = [(); 4].map(|()| match fixture.step() {
-        Some(Effect::FilterNodes(asked)) => asked,
+    let requests = [(); 4].map(|()| match fixture.step() {
+        Some(Effect::FilterNodes(request)) => request,
         other => panic!("expected a consultation: {other:?}"),
     });
-    let [taken @ .., refused] = asked;
-    for asked in taken {
-        let all = Choice::Nodes(asked.candidates.iter().map(|node| (node.clone(), 0)).collect());
-        fixture.core.chosen(asked, all, fixture.now);
+    let [accepted @ .., refused] = requests;
+    for request in accepted {
+        let all = FilterResponse::Nodes(request.candidates.iter().map(|node| (node.clone(), 0)).collect());
+        fixture.core.nodes_filtered(request, all, fixture.now);
     }
     assert_eq!(["a", "b", "c"].map(|node| fixture.milli_cpu(node)), [300; 3]);
-    fixture.core.chosen(refused, Choice::Unfit([].into()), fixture.now);
+    fixture.core.nodes_filtered(refused, FilterResponse::Unfit([].into()), fixture.now);
     assert!(fixture.step().is_some(), "the cluster has changed while they were asked");
 }
 
@@ -337,10 +337,14 @@ fn a_victim_that_lives_on_is_evicted_again() {
 #[test]
 fn a_pod_whose_devices_cannot_be_written_gives_its_room_back() {
     let mut fixture = Fixture::new(&["a"]);
-    claiming(&mut fixture, "p", json!({"allocation": {}}));
-    let Some(Effect::Claim(claiming)) = fixture.step() else { panic!("expected steps") };
+    pod_with_claim(&mut fixture, "p", json!({"allocation": {}}));
+    let Some(Effect::WriteClaims(writes)) = fixture.step() else { panic!("expected steps") };
     assert_eq!(fixture.milli_cpu("a"), 400);
-    fixture.core.claimed(&claiming, vec![ClaimWriteResult { claim: None, error: Some("denied".into()) }], fixture.now);
+    fixture.core.claims_written(
+        &writes,
+        vec![ClaimWriteResult { claim: None, error: Some("denied".into()) }],
+        fixture.now,
+    );
     assert_eq!(fixture.milli_cpu("a"), 0);
 }
 
@@ -350,7 +354,7 @@ fn a_pod_deleted_during_binding_is_not_retried() {
     fixture.pod(&pod("a", 600, 0));
     let binding = fixture.binding();
     fixture.pod(&Arc::new(PodInfo { terminating: true, ..(*binding.pod).clone() }));
-    fixture.core.not_bound(&binding, false, fixture.now);
+    fixture.core.binding_failed(&binding, false, fixture.now);
     assert_eq!((fixture.milli_cpu("n"), fixture.core.deadline()), (0, None));
 }
 
@@ -361,9 +365,9 @@ fn room_is_made_elsewhere_when_extenders_refuse_the_free_nodes() {
     fixture.pod(&on(&pod("small", 100, 0), "free"));
     fixture.pod(&on(&pod("low", 800, 1), "full"));
     fixture.pod(&pod("high", 800, 9));
-    let Some(Effect::FilterNodes(asked)) = fixture.step() else { panic!("extenders are asked") };
-    let no = Choice::Unfit([("free".into(), scheduling::Rejection::unschedulable("no"))].into());
-    let Some(Effect::Report(report)) = fixture.core.chosen(asked, no, fixture.now) else {
+    let Some(Effect::FilterNodes(request)) = fixture.step() else { panic!("extenders are asked") };
+    let no = FilterResponse::Unfit([("free".into(), scheduling::Rejection::unschedulable("no"))].into());
+    let Some(Effect::Report(report)) = fixture.core.nodes_filtered(request, no, fixture.now) else {
         panic!("it has no node yet")
     };
     assert_eq!(Vec::from_iter(report.victims.iter().map(|victim| &*victim.name)), ["low"]);
@@ -431,7 +435,7 @@ fn a_cel_runtime_error_is_a_scheduler_error() {
     let report = fixture.report();
     let why = "class gpu: selector #0: CEL runtime error: no such key: good";
     assert_eq!(report.message, format!("running \"DynamicResources\" filter plugin: {why}"));
-    assert_eq!((report.reason, fixture.core.queue.count(Place::Backoff)), ("SchedulerError", 1));
+    assert_eq!((report.reason, fixture.core.queue.count(State::Backoff)), ("SchedulerError", 1));
     assert!(fixture.step().is_none(), "the pod waits for its back-off");
 }
 

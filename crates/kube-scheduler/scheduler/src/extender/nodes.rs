@@ -8,7 +8,7 @@ use scheduling::framework::Cycle;
 use scheduling::schedule::{rejected_by_extenders, select};
 use scheduling::{Outcome, PodInfo, Profile, Rejection};
 
-use crate::queue::Taken;
+use crate::queue::Popped;
 
 /// A request to the extenders to filter and prioritize the feasible nodes of a pod.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub struct FilterRequest {
     pub pod: Arc<PodInfo>,
     /// The nodes that passed the filter plugins.
     pub candidates: Vec<Arc<str>>,
-    pub(crate) taken: Taken,
+    pub(crate) popped: Popped,
     pub(crate) started: Instant,
     /// The seed of the scheduling cycle.
     pub(crate) seed: u64,
@@ -26,7 +26,7 @@ pub struct FilterRequest {
 
 /// The combined response of the extenders to a [`FilterRequest`].
 #[derive(Debug)]
-pub enum Choice {
+pub enum FilterResponse {
     /// The nodes that passed, each with the score to add to that of the plugins.
     Nodes(BTreeMap<Arc<str>, i64>),
     /// No node passed. Holds the reasons that the extenders gave, by node.
@@ -35,7 +35,7 @@ pub enum Choice {
     Failed(String),
 }
 
-impl Choice {
+impl FilterResponse {
     /// Selects the node with the highest total score among those of `feasible` that the extenders accepted.
     pub(crate) fn select_node(&self, feasible: Vec<(Arc<str>, i64)>, seed: u64) -> Option<Arc<str>> {
         let Self::Nodes(accepted) = self else { return None };
@@ -69,8 +69,8 @@ mod tests {
     #[test]
     fn the_best_total_wins_among_nodes_that_are_accepted_and_still_feasible() {
         let feasible = || vec![("rejected".into(), 900), ("a".into(), 50), ("b".into(), 40)];
-        let choice = Choice::Nodes([("a".into(), 0), ("b".into(), 20), ("full".into(), 900)].into());
+        let choice = FilterResponse::Nodes([("a".into(), 0), ("b".into(), 20), ("full".into(), 900)].into());
         assert_eq!(choice.select_node(feasible(), 0).as_deref(), Some("b"));
-        assert_eq!(Choice::Nodes([("full".into(), 0)].into()).select_node(feasible(), 0), None);
+        assert_eq!(FilterResponse::Nodes([("full".into(), 0)].into()).select_node(feasible(), 0), None);
     }
 }

@@ -11,13 +11,13 @@ use super::victims::{PreemptRequest, Victims};
 use super::{ExtenderConfig, Extenders, lowercase_keys, post};
 
 #[derive(Deserialize)]
-struct Answer {
+struct PreemptionResult {
     #[serde(rename = "nodenametometavictims")]
     nodes: Option<Map<String, Value>>,
 }
 
 #[derive(Deserialize)]
-struct OnNode {
+struct NodeVictims {
     pods: Option<Vec<Value>>,
     #[serde(default, rename = "numpdbviolations")]
     violations: usize,
@@ -36,7 +36,7 @@ impl Extenders {
         for (config, client) in self.all.iter().filter(|(config, _)| config.preempts_for(&request.pod)) {
             let body = self.request_body(config, &pod, &victims).await?;
             match post(config, client, &config.preempt_verb, &body).await.and_then(parse_victims) {
-                Ok(parse_victims) => victims = parse_victims,
+                Ok(remaining) => victims = remaining,
                 Err(error) if config.ignorable => {
                     tracing::warn!(
                         extender = config.url_prefix, %error,
@@ -76,13 +76,18 @@ impl Extenders {
     }
 }
 
-fn parse_victims(answer: Value) -> anyhow::Result<Victims> {
+fn parse_victims(response: Value) -> anyhow::Result<Victims> {
     let uid = |victim| {
         lowercase_keys(victim)["uid"].as_str().map(str::to_owned).context("extender returned a victim without a UID")
     };
     let read = |(node, on)| {
-        let OnNode { pods, violations } = serde_json::from_value(lowercase_keys(on))?;
+        let NodeVictims { pods, violations } = serde_json::from_value(lowercase_keys(on))?;
         Ok((node, (pods.into_iter().flatten().map(uid).collect::<anyhow::Result<_>>()?, violations)))
     };
-    serde_json::from_value::<Answer>(lowercase_keys(answer))?.nodes.into_iter().flatten().map(read).collect()
+    serde_json::from_value::<PreemptionResult>(lowercase_keys(response))?
+        .nodes
+        .into_iter()
+        .flatten()
+        .map(read)
+        .collect()
 }

@@ -12,9 +12,9 @@ use scheduling::post_filter::{Candidate, PostFilter};
 use scheduling::schedule::select;
 use scheduling::{Diagnosis, Outcome, PodInfo, Profile, Snapshot};
 
-use crate::extender::nodes::{Choice, FilterRequest};
+use crate::extender::nodes::{FilterRequest, FilterResponse};
 use crate::extender::victims::{PreemptRequest, Victims, select_candidate};
-use crate::queue::Taken;
+use crate::queue::Popped;
 
 /// The rounds allowed beyond one per member. They are needed only while the cluster keeps changing.
 const SPARE_ROUNDS: usize = 8;
@@ -27,9 +27,9 @@ pub struct ExtenderRounds {
     /// The `preempt` requests to send.
     pub preempt_requests: Vec<PreemptRequest>,
     /// The members of the group. They stay in flight until the responses arrive.
-    pub members: Vec<Taken>,
+    pub members: Vec<Popped>,
     /// The last request and response of each pod, by UID.
-    node_responses: HashMap<Box<str>, (FilterRequest, Choice)>,
+    node_responses: HashMap<Box<str>, (FilterRequest, FilterResponse)>,
     preempt_responses: HashMap<Box<str>, (PreemptRequest, Result<Victims, String>)>,
     /// The seed of each pod's first round. In a large cluster, another seed would find other feasible nodes.
     seeds: HashMap<Box<str>, u64>,
@@ -48,7 +48,7 @@ impl ExtenderRounds {
     }
 
     /// Ends a round. The responses are in the order of `filter_requests` and `preempt_requests`.
-    pub(crate) fn record_responses(&mut self, choices: Vec<Choice>, victims: Vec<Result<Victims, String>>) {
+    pub(crate) fn record_responses(&mut self, choices: Vec<FilterResponse>, victims: Vec<Result<Victims, String>>) {
         let nodes = self.filter_requests.drain(..).zip(choices);
         self.node_responses.extend(nodes.map(|exchange| (exchange.0.pod.uid.clone(), exchange)));
         let preemptions = self.preempt_requests.drain(..).zip(victims);
@@ -65,20 +65,20 @@ impl ExtenderRounds {
     /// and selects the node with the best plugin score.
     pub(super) fn select_node(
         &mut self,
-        taken: &Taken,
+        popped: &Popped,
         feasible: Vec<(Arc<str>, i64)>,
         seed: u64,
         profile: &Profile,
         snapshot: &Snapshot,
     ) -> Outcome {
-        let pod = &taken.pod;
+        let pod = &popped.pod;
         if let Some((request, choice)) = self.node_responses.get(&pod.uid) {
             if let Some(node) = choice.select_node(feasible.clone(), seed) {
                 return Outcome::Bind(node);
             }
             // Earlier members may have moved since the last round, which frees nodes that the extenders have not seen.
             let has_new_nodes = feasible.iter().any(|(node, _)| !request.candidates.contains(node));
-            let inconclusive = matches!(choice, Choice::Failed(_)) || self.is_out_of_rounds();
+            let inconclusive = matches!(choice, FilterResponse::Failed(_)) || self.is_out_of_rounds();
             if inconclusive || !has_new_nodes {
                 self.inconclusive |= inconclusive;
                 return choice.unschedulable(request, profile, Cycle { snapshot, pod });
@@ -86,8 +86,8 @@ impl ExtenderRounds {
         }
         let (candidates, scores): (Vec<_>, Vec<_>) = feasible.into_iter().unzip();
         let best = select(&candidates, &scores, seed).clone();
-        let (pod, taken, started, clock) = (pod.clone(), taken.clone(), Instant::now(), snapshot.clock());
-        self.filter_requests.push(FilterRequest { pod, candidates, taken, started, seed, clock });
+        let (pod, popped, started, clock) = (pod.clone(), popped.clone(), Instant::now(), snapshot.clock());
+        self.filter_requests.push(FilterRequest { pod, candidates, popped, started, seed, clock });
         Outcome::Bind(best)
     }
 
@@ -103,7 +103,7 @@ impl ExtenderRounds {
         if let Some((request, response)) = self.preempt_responses.get(&pod.uid) {
             // A response applies only to the candidates whose victims have not changed since the request.
             let unchanged = Vec::from_iter(
-                post.candidates.iter().filter(|new| request.candidates.iter().any(|old| is_same(old, new))),
+                post.candidates.iter().filter(|new| request.candidates.iter().any(|old| has_same_victims(old, new))),
             );
             let mut allowed = response.clone().unwrap_or_default();
             allowed.retain(|node, _| unchanged.iter().any(|candidate| *candidate.node == **node));
@@ -123,7 +123,7 @@ impl ExtenderRounds {
     }
 }
 
-fn is_same(one: &Candidate, other: &Candidate) -> bool {
+fn has_same_victims(one: &Candidate, other: &Candidate) -> bool {
     one.node == other.node && one.victims.iter().map(|pod| &pod.uid).eq(other.victims.iter().map(|pod| &pod.uid))
 }
 
@@ -134,9 +134,9 @@ mod tests {
 
     /// Runs one round for a pod that fits on `nodes`, of which the first has the best score.
     fn round(rounds: &mut ExtenderRounds, nodes: &[&str]) -> Option<String> {
-        let taken = Taken { pod: pod("p", 100, 0), attempts: 1, since: Instant::now(), is_flushed: false };
+        let popped = Popped { pod: pod("p", 100, 0), attempts: 1, since: Instant::now(), was_flushed: false };
         let feasible = nodes.iter().zip([2, 1]).map(|(node, score)| ((*node).into(), score)).collect();
-        match rounds.select_node(&taken, feasible, 0, &Profile::default(), &cluster(nodes)) {
+        match rounds.select_node(&popped, feasible, 0, &Profile::default(), &cluster(nodes)) {
             Outcome::Bind(node) => Some(node.to_string()),
             _ => None,
         }
@@ -146,7 +146,7 @@ mod tests {
     fn the_first_round_guesses_and_the_second_uses_the_response() {
         let mut rounds = ExtenderRounds::default();
         assert_eq!((round(&mut rounds, &["a", "b"]).as_deref(), rounds.has_requests()), (Some("a"), true));
-        rounds.record_responses(vec![Choice::Nodes([("b".into(), 0)].into())], Vec::new());
+        rounds.record_responses(vec![FilterResponse::Nodes([("b".into(), 0)].into())], Vec::new());
         assert_eq!((round(&mut rounds, &["a", "b"]).as_deref(), rounds.has_requests()), (Some("b"), false));
     }
 
@@ -155,7 +155,7 @@ mod tests {
         let mut rounds = ExtenderRounds::default();
         for n in 0..SPARE_ROUNDS {
             assert!(round(&mut rounds, &[&format!("node-{n}")]).is_some() && rounds.has_requests());
-            rounds.record_responses(vec![Choice::Unfit([].into())], Vec::new());
+            rounds.record_responses(vec![FilterResponse::Unfit([].into())], Vec::new());
         }
         assert_eq!(round(&mut rounds, &["last"]), None);
         assert!(rounds.is_inconclusive() && !rounds.has_requests());

@@ -15,7 +15,7 @@ use crate::devices;
 use crate::extender::{self, ExtenderConfig};
 use crate::metrics::Metrics;
 use crate::profiles::Profiles;
-use crate::queue::Taken;
+use crate::queue::Popped;
 use crate::volumes::SimulatedBindings;
 use crate::waiting_pods::WaitingPods;
 
@@ -91,7 +91,7 @@ impl<'a> Simulation<'a> {
 
     /// Returns a placement for each member. Members that have reserved a node keep it. Preemption is used only to bring
     /// the number of placed members up to `needed`.
-    pub fn run(mut self, members: &[Taken], needed: usize, waiting: &WaitingPods) -> Vec<Placement> {
+    pub fn run(mut self, members: &[Popped], needed: usize, waiting: &WaitingPods) -> Vec<Placement> {
         self.replace_nominated(members, with_max_priority);
         let mut placements = Vec::from_iter(members.iter().map(|member| match waiting.node(&member.pod.uid) {
             Some(node) => Placement::Fits(node.clone()),
@@ -112,14 +112,14 @@ impl<'a> Simulation<'a> {
     }
 
     /// Replaces each nominated member in the snapshot with `version` of it.
-    fn replace_nominated(&mut self, members: &[Taken], version: fn(&Arc<PodInfo>) -> Arc<PodInfo>) {
-        for Taken { pod, .. } in members {
+    fn replace_nominated(&mut self, members: &[Popped], version: fn(&Arc<PodInfo>) -> Arc<PodInfo>) {
+        for Popped { pod, .. } in members {
             let Some(node) = self.snapshot.nomination(&pod.uid).map(str::to_owned) else { continue };
             self.snapshot.nominate(&node, version(pod));
         }
     }
 
-    fn place(&mut self, member: &Taken) -> Placement {
+    fn place(&mut self, member: &Popped) -> Placement {
         match self.schedule(member) {
             Outcome::Bind(node) => {
                 self.assume(&member.pod, &node, &[]);
@@ -129,7 +129,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    fn place_with_preemption(&mut self, member: &Taken) -> Placement {
+    fn place_with_preemption(&mut self, member: &Popped) -> Placement {
         let (pod, mut outcome) = (&member.pod, self.schedule(member));
         if let Outcome::Unfit(diagnosis, post) = &mut outcome
             && !post.candidates.is_empty()
@@ -158,7 +158,7 @@ impl<'a> Simulation<'a> {
     }
 
     /// Runs the algorithm for one member. It never returns [`Outcome::Candidates`].
-    fn schedule(&mut self, member: &Taken) -> Outcome {
+    fn schedule(&mut self, member: &Popped) -> Outcome {
         let (pod, profile) = (&member.pod, self.profiles.of_queued(&member.pod));
         let seed = self.extender_rounds.seed(pod, self.algorithm.next_seed());
         let has_extenders = extender::any_interested(self.extenders, pod);
@@ -209,7 +209,7 @@ mod tests {
 
     fn simulate(snapshot: &mut Snapshot, members: &[Arc<PodInfo>], needed: usize) -> Vec<Placement> {
         let take =
-            |pod: &Arc<PodInfo>| Taken { pod: pod.clone(), attempts: 1, since: Instant::now(), is_flushed: false };
+            |pod: &Arc<PodInfo>| Popped { pod: pod.clone(), attempts: 1, since: Instant::now(), was_flushed: false };
         let members = Vec::from_iter(members.iter().map(take));
         let (mut algorithm, mut rounds, profiles, metrics) =
             (Algorithm::new(0), ExtenderRounds::default(), profiles(), metrics());

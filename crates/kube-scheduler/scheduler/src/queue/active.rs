@@ -10,7 +10,7 @@ pub type ActiveKey = (Reverse<i64>, Instant, u64);
 #[derive(Debug, Default)]
 pub struct Active {
     /// The pod UIDs of each namespace that has any.
-    lines: HashMap<Box<str>, BTreeMap<ActiveKey, Box<str>>>,
+    by_namespace: HashMap<Box<str>, BTreeMap<ActiveKey, Box<str>>>,
     /// The first pod of each namespace.
     heads: BTreeMap<ActiveKey, Box<str>>,
     count: usize,
@@ -18,11 +18,11 @@ pub struct Active {
 
 impl Active {
     pub fn insert(&mut self, namespace: &str, key: ActiveKey, uid: &str) {
-        self.change(namespace, |line| drop(line.insert(key, uid.into())));
+        self.update_namespace(namespace, |pods| drop(pods.insert(key, uid.into())));
     }
 
     pub fn remove(&mut self, namespace: &str, key: ActiveKey) {
-        self.change(namespace, |line| drop(line.remove(&key)));
+        self.update_namespace(namespace, |pods| drop(pods.remove(&key)));
     }
 
     pub fn count(&self) -> usize {
@@ -34,17 +34,17 @@ impl Active {
         self.heads.values().map(|uid| &**uid)
     }
 
-    fn change(&mut self, namespace: &str, change: impl FnOnce(&mut BTreeMap<ActiveKey, Box<str>>)) {
-        let line = self.lines.entry(namespace.into()).or_default();
-        if let Some((key, _)) = line.first_key_value() {
+    fn update_namespace(&mut self, namespace: &str, change: impl FnOnce(&mut BTreeMap<ActiveKey, Box<str>>)) {
+        let pods = self.by_namespace.entry(namespace.into()).or_default();
+        if let Some((key, _)) = pods.first_key_value() {
             self.heads.remove(key);
         }
-        self.count -= line.len();
-        change(line);
-        self.count += line.len();
-        match line.first_key_value() {
+        self.count -= pods.len();
+        change(pods);
+        self.count += pods.len();
+        match pods.first_key_value() {
             Some((key, uid)) => drop(self.heads.insert(*key, uid.clone())),
-            None => drop(self.lines.remove(namespace)),
+            None => drop(self.by_namespace.remove(namespace)),
         }
     }
 }

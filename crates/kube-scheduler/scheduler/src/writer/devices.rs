@@ -20,24 +20,24 @@ use crate::devices::{ClaimWriteResult, ClaimWrites};
 use crate::report::Report;
 
 /// Enough attempts to outlast a restart of the API server.
-const READS: usize = 30;
-const READ_AGAIN: Duration = Duration::from_secs(1);
+const MAX_READ_ATTEMPTS: usize = 30;
+const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Writer {
     /// Executes the steps, and returns one result for each. Steps after a failure are skipped.
-    pub async fn claim(&self, ClaimWrites { pod, steps, waits_on }: &ClaimWrites) -> Vec<ClaimWriteResult> {
+    pub async fn write_claims(&self, ClaimWrites { pod, steps, awaited_node }: &ClaimWrites) -> Vec<ClaimWriteResult> {
         let mut devices =
             steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
         let has_conditions = devices.any(|device| device.binding_conditions.is_some());
-        if let Some(node) = waits_on.as_ref().filter(|_| has_conditions) {
+        if let Some(node) = awaited_node.as_ref().filter(|_| has_conditions) {
             let note = format!("waiting for binding conditions for device on node {node}");
             self.event(pod, pod, Type::Normal, "BindingConditionsPending", note);
             self.set_nominated_node(pod, node).await;
         }
         let mut outcomes: Vec<ClaimWriteResult> = Vec::new();
         for step in steps {
-            let is_over = outcomes.iter().any(|outcome| outcome.error.is_some());
-            outcomes.push(if is_over { ClaimWriteResult::default() } else { self.take_step(pod, step).await });
+            let has_failed = outcomes.iter().any(|outcome| outcome.error.is_some());
+            outcomes.push(if has_failed { ClaimWriteResult::default() } else { self.execute_step(pod, step).await });
         }
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) {
             let message = format!("running PreBind plugin \"DynamicResources\": {error}");
@@ -46,15 +46,15 @@ impl Writer {
         outcomes
     }
 
-    async fn take_step(&self, pod: &PodInfo, step: &Step) -> ClaimWriteResult {
+    async fn execute_step(&self, pod: &PodInfo, step: &Step) -> ClaimWriteResult {
         let claims = Api::<ResourceClaim>::namespaced(self.client.clone(), &pod.namespace);
         let (claim, name) = (ResourceClaim::clone(step.claim()), name(step.claim()));
         let written = match step {
             Step::Allocate(_, allocation) => self.allocate(&claims, claim, allocation, pod).await,
-            Step::Reserve(_) => self.put_status(&claims, reserved(claim, pod)).await,
+            Step::Reserve(_) => self.put_status(&claims, with_reservation(claim, pod)).await,
             Step::Await(_) => return ClaimWriteResult::default(),
             Step::Discard(_) => return self.discard(&claims, &claim).await,
-            Step::Release(_) => self.put_status(&claims, released(claim, pod)).await,
+            Step::Release(_) => self.put_status(&claims, without_reservation(claim, pod)).await,
         };
         let Err(error) = written else { return ClaimWriteResult { claim: written.ok().map(Arc::new), error: None } };
         tracing::debug!(pod = pod.key(), claim = name, %error, "failed to write ResourceClaim");
@@ -88,7 +88,7 @@ impl Writer {
         }
         let allocation = AllocationResult { allocation_timestamp: Some(Time(Timestamp::now())), ..allocation.clone() };
         claim.status.get_or_insert_default().allocation = Some(allocation);
-        self.put_status(claims, reserved(claim, pod)).await
+        self.put_status(claims, with_reservation(claim, pod)).await
     }
 
     /// Deletes a generated ResourceClaim. A conflict or 404 is not an error, because the watch delivers the change.
@@ -112,12 +112,12 @@ fn name(claim: &ResourceClaim) -> &str {
     claim.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn reserved(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
+fn with_reservation(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
     reserve(&mut claim, &pod.name, &pod.uid);
     claim
 }
 
-fn released(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
+fn without_reservation(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
     let consumers = claim.status.get_or_insert_default().reserved_for.get_or_insert_default();
     consumers.retain(|consumer| *consumer.uid != *pod.uid);
     if consumers.is_empty() {
@@ -129,10 +129,10 @@ fn released(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
 /// Reads a ResourceClaim after a failed write. The write may have succeeded, so its devices stay assumed until that is
 /// known.
 async fn read_back(claims: &Api<ResourceClaim>, name: &str) -> Option<ResourceClaim> {
-    for _ in 0..READS {
+    for _ in 0..MAX_READ_ATTEMPTS {
         match claims.get_opt(name).await {
             Ok(claim) => return claim,
-            Err(_) => tokio::time::sleep(READ_AGAIN).await,
+            Err(_) => tokio::time::sleep(READ_RETRY_DELAY).await,
         }
     }
     None
@@ -143,11 +143,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_pod_to_let_go_gives_the_devices_back() {
+    fn the_last_release_deallocates_the_devices() {
         let claim = serde_json::from_value(json!({"spec": {}, "status": {"allocation": {}}})).expect("a claim");
         let [p, q] = ["p", "q"].map(|uid| PodInfo { uid: uid.into(), ..PodInfo::default() });
-        let left = released(reserved(reserved(claim, &p), &q), &p);
+        let left = without_reservation(with_reservation(with_reservation(claim, &p), &q), &p);
         assert!(api::devices::allocation(&left).is_some() && api::devices::consumers(&left).len() == 1);
-        assert_eq!(released(left, &q).status, None);
+        assert_eq!(without_reservation(left, &q).status, None);
     }
 }

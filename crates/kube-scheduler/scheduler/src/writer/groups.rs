@@ -11,11 +11,11 @@ use super::Writer;
 use crate::pod_groups::SCHEDULED;
 
 impl Writer {
-    /// Sets the condition, to false if there is a `refusal`. Once true, it stays true. Returns false if the write must
+    /// Sets the condition, to false if there is a `failure`. Once true, it stays true. Returns false if the write must
     /// be retried.
-    pub async fn write_group_condition(&self, group: &PodGroup, refusal: Option<&str>) -> bool {
-        let (status, reason) = if refusal.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
-        let message = refusal.unwrap_or_default();
+    pub async fn write_group_condition(&self, group: &PodGroup, failure: Option<&str>) -> bool {
+        let (status, reason) = if failure.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
+        let message = failure.unwrap_or_default();
         let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let existing = conditions.find(|existing| existing.type_ == SCHEDULED);
         if existing.is_some_and(|existing| {
@@ -27,7 +27,7 @@ impl Writer {
         let since = existing.map_or_else(|| Time(Timestamp::now()), |existing| existing.last_transition_time.clone());
         let condition = json!({"type": SCHEDULED, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
         // A delayed false condition must not overwrite a later true one, so it has a resourceVersion precondition.
-        let version = refusal.and(group.metadata.resource_version.as_ref());
+        let version = failure.and(group.metadata.resource_version.as_ref());
         let mut patch = json!({"metadata": {"uid": group.metadata.uid}, "status": {"conditions": [condition]}});
         if let Some(version) = version {
             patch["metadata"]["resourceVersion"] = json!(version);
@@ -57,7 +57,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_group_that_has_been_scheduled_stays_so() {
-        let (tell, asked) = channel();
+        let (tell, request) = channel();
         let service = tower::service_fn(move |_: http::Request<Body>| {
             tell.send(()).expect("the test listens");
             std::future::ready(http::Response::builder().status(404).body(Body::empty()))
@@ -67,7 +67,7 @@ mod tests {
             let existing = json!({"type": SCHEDULED, "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z"});
             let group = json!({"metadata": {"name": "g"}, "spec": {}, "status": {"conditions": [existing]}});
             writer.write_group_condition(&serde_json::from_value(group).expect("a group"), Some("no room")).await;
-            assert_eq!(asked.try_iter().count(), writes);
+            assert_eq!(request.try_iter().count(), writes);
         }
     }
 }

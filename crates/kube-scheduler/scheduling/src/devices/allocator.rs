@@ -24,7 +24,7 @@ use crate::seed::mix;
 const MAX_STEPS: usize = 20_000;
 /// The maximum length of a request's `firstAvailable`.
 const MAX_ALTERNATIVES: i64 = 8;
-pub(crate) const GIVEN_UP: &str = "timed out trying to allocate devices";
+pub(crate) const LIMIT_ERROR: &str = "timed out trying to allocate devices";
 
 /// The search steps and CEL cost that one pod has used on all nodes together. It is limited because other pods wait
 /// meanwhile.
@@ -33,17 +33,17 @@ pub(crate) struct CostBudget(Arc<AtomicUsize>);
 
 impl CostBudget {
     /// Enough to evaluate simple selectors on a million devices.
-    const MOST: usize = 20_000_000;
+    const MAX_COST: usize = 20_000_000;
 
-    pub fn spend(&self, more: usize) -> Result<(), String> {
-        if self.0.fetch_add(more, Ordering::Relaxed) > Self::MOST { Err(GIVEN_UP.to_owned()) } else { Ok(()) }
+    pub fn charge_cost(&self, more: usize) -> Result<(), String> {
+        if self.0.fetch_add(more, Ordering::Relaxed) > Self::MAX_COST { Err(LIMIT_ERROR.to_owned()) } else { Ok(()) }
     }
 }
 
 /// The devices that were chosen for a pod's unallocated ResourceClaims.
 pub(crate) struct Allocation<'a> {
     wanted: &'a [PendingClaim<'a>],
-    picks: Vec<Pick<'a>>,
+    picks: Vec<PickedDevice<'a>>,
     /// The score: higher if earlier `firstAvailable` alternatives were satisfied.
     pub preference: i64,
 }
@@ -66,7 +66,7 @@ struct Alternative<'a> {
     class: &'a Class,
 }
 
-struct Pick<'a> {
+struct PickedDevice<'a> {
     of: Alternative<'a>,
     device: Candidate<'a>,
     amounts: Amounts,
@@ -82,20 +82,20 @@ struct Search<'a> {
     budget: &'a CostBudget,
 }
 
-/// Returns `Ok(None)` if the node has no suitable devices. An error is [`GIVEN_UP`], or an invalid claim, class or
+/// Returns `Ok(None)` if the node has no suitable devices. An error is [`LIMIT_ERROR`], or an invalid claim, class or
 /// pool.
 pub(crate) fn allocate<'a>(
     PodClaims { devices, wanted, budget, .. }: &'a PodClaims<'a>,
     node: &NodeInfo,
 ) -> Result<Option<Allocation<'a>>, String> {
     let (mut candidates, mut unusable) = (Vec::new(), None);
-    for (id, pool) in devices.pools_near(node) {
+    for (id, pool) in devices.pools_for_node(node) {
         let pool = pool.current();
-        let mut near = pool.offers.iter().filter(|offer| offer.reaches(node)).peekable();
-        if !pool.is_whole && near.peek().is_some() {
+        let mut near = pool.offers.iter().filter(|offer| offer.is_available_on(node)).peekable();
+        if !pool.is_usable && near.peek().is_some() {
             unusable = Some((id, pool));
         }
-        candidates.extend(near.filter(|_| pool.is_whole).map(|offer| Candidate { id, pool, offer }));
+        candidates.extend(near.filter(|_| pool.is_usable).map(|offer| Candidate { id, pool, offer }));
     }
     wanted.iter().try_for_each(|claim| check_requests(claim, unusable))?;
     // Devices with binding conditions, which delay the pod, come last.
@@ -164,12 +164,12 @@ impl<'a> Search<'a> {
 
     /// Collects the matching devices up to the first error. Requests for a count skip devices that are in use.
     fn select(&mut self, of: Alternative<'a>, selected: &mut Vec<Choice<'a>>) -> Result<(), String> {
-        self.spend(self.candidates.len())?;
+        self.charge_cost(self.candidates.len())?;
         for &candidate in &self.candidates {
-            let is_gone = !of.subrequest.is_admin
+            let is_taken = !of.subrequest.is_admin
                 && !candidate.offer.is_shared()
                 && self.is_used(candidate.id, candidate.offer.device());
-            if !(is_gone && of.subrequest.count.is_some())
+            if !(is_taken && of.subrequest.count.is_some())
                 && of.subrequest.selects(of.class, candidate.offer, self.budget)?
             {
                 let amounts = capacity::consumed(&of.subrequest.capacity, candidate.offer.device());
@@ -189,15 +189,15 @@ impl<'a> Search<'a> {
         if left == 0 {
             return self.satisfy(request + 1);
         }
-        self.spend(from.len())?;
+        self.charge_cost(from.len())?;
         // Filter out unavailable devices first, to prune combinations that cannot be completed.
-        let is_open = |(device, amounts): &&&Choice<'a>| {
+        let is_available = |(device, amounts): &&&Choice<'a>| {
             self.tolerates(of, *device)
                 && self.is_free(of, *device, amounts)
                 && self.meets_constraints(of, device.offer)
         };
         if of.subrequest.count.is_none()
-            && let Some((device, amounts)) = from.iter().find(|choice| !is_open(choice))
+            && let Some((device, amounts)) = from.iter().find(|choice| !is_available(choice))
             && self.tolerates(of, *device)
             && self.is_free(of, *device, amounts)
         {
@@ -205,10 +205,10 @@ impl<'a> Search<'a> {
             let why = format!("cannot add device {device} because a claim constraint would not be satisfied");
             return Err(format!("claim {}, request {}: {why}", self.found.wanted[of.claim].key(), of.subrequest.name));
         }
-        let open: Vec<&Choice<'a>> = from.iter().filter(is_open).copied().collect();
-        for (at, (device, amounts)) in open.iter().enumerate().take((open.len() + 1).saturating_sub(left)) {
-            self.found.picks.push(Pick { of, device: *device, amounts: amounts.clone() });
-            if self.pick(request, of, &open[at + 1..], left - 1)? {
+        let available: Vec<&Choice<'a>> = from.iter().filter(is_available).copied().collect();
+        for (at, (device, amounts)) in available.iter().enumerate().take((available.len() + 1).saturating_sub(left)) {
+            self.found.picks.push(PickedDevice { of, device: *device, amounts: amounts.clone() });
+            if self.pick(request, of, &available[at + 1..], left - 1)? {
                 return Ok(true);
             }
             self.found.picks.pop();
@@ -216,13 +216,13 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
-    fn spend(&mut self, steps: usize) -> Result<(), String> {
+    fn charge_cost(&mut self, steps: usize) -> Result<(), String> {
         self.steps += steps;
         let most = MAX_STEPS + self.candidates.len() * self.requests.len();
-        if self.steps > most { Err(GIVEN_UP.to_owned()) } else { self.budget.spend(steps) }
+        if self.steps > most { Err(LIMIT_ERROR.to_owned()) } else { self.budget.charge_cost(steps) }
     }
 
-    fn picks_of(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &Pick<'a>> + Clone {
+    fn picks_of(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &PickedDevice<'a>> + Clone {
         let picks = self.found.picks.iter();
         picks.filter(move |pick| pick.device.id == pool && pick.device.offer.device().name == device.name)
     }
@@ -247,7 +247,7 @@ impl<'a> Search<'a> {
         let shares = self.devices.shares(id, &device.name);
         let picked = picks.filter(|pick| !pick.of.subrequest.is_admin).map(|pick| &pick.amounts);
         let all = shares.iter().flat_map(|share| &share.amounts).chain(picked).chain([amounts]);
-        offer.is_shared() && shares.iter().all(|share| share.amounts.is_some()) && capacity::holds(device, all)
+        offer.is_shared() && shares.iter().all(|share| share.amounts.is_some()) && capacity::shares_fit(device, all)
     }
 
     /// Whether the device satisfies its ResourceClaim's constraints, given the devices picked so far.
@@ -255,12 +255,12 @@ impl<'a> Search<'a> {
         let constraints = api::devices::requested(self.found.wanted[of.claim].claim)
             .into_iter()
             .flat_map(|of| of.constraints.iter().flatten());
-        constraints.filter(|constraint| of.subrequest.is_among(&constraint.requests)).all(|constraint| {
+        constraints.filter(|constraint| of.subrequest.is_named_in(&constraint.requests)).all(|constraint| {
             let name = constraint.match_attribute.as_ref().or(constraint.distinct_attribute.as_ref());
             let Some((name, own)) = name.and_then(|name| Some((name, offer.attribute(name)?))) else { return false };
             let picks = self.found.picks.iter();
             let mut others =
-                picks.filter(|pick| pick.of.claim == of.claim && pick.of.subrequest.is_among(&constraint.requests));
+                picks.filter(|pick| pick.of.claim == of.claim && pick.of.subrequest.is_named_in(&constraint.requests));
             others.all(|pick| (pick.device.offer.attribute(name) == Some(own)) == constraint.match_attribute.is_some())
         })
     }
@@ -269,7 +269,7 @@ impl<'a> Search<'a> {
 impl Allocation<'_> {
     /// Returns `status.allocation` for the ResourceClaim at this index.
     pub fn allocation(&self, claim: usize, node: &str, seed: u64) -> AllocationResult {
-        let picks: Vec<&Pick<'_>> = self.picks.iter().filter(|pick| pick.of.claim == claim).collect();
+        let picks: Vec<&PickedDevice<'_>> = self.picks.iter().filter(|pick| pick.of.claim == claim).collect();
         let results = picks.iter().zip(1..).map(|(pick, nth)| pick.result(mix(seed) ^ mix((claim as u64) << 8 | nth)));
         let mut config = Vec::new();
         for alike in picks.chunk_by(|a, b| a.of.subrequest.name == b.of.subrequest.name) {
@@ -284,7 +284,7 @@ impl Allocation<'_> {
             .into_iter()
             .flat_map(|devices| devices.config.iter().flatten());
         let own = own.filter(|given| {
-            given.requests.is_none() || picks.iter().any(|pick| pick.of.subrequest.is_among(&given.requests))
+            given.requests.is_none() || picks.iter().any(|pick| pick.of.subrequest.is_named_in(&given.requests))
         });
         config.extend(own.map(|given| DeviceAllocationConfiguration {
             source: "FromClaim".into(),
@@ -300,7 +300,7 @@ impl Allocation<'_> {
     }
 }
 
-impl Pick<'_> {
+impl PickedDevice<'_> {
     fn result(&self, seed: u64) -> DeviceRequestAllocationResult {
         let (subrequest, device, is_shared) =
             (self.of.subrequest, self.device.offer.device(), self.device.offer.is_shared());
@@ -314,7 +314,7 @@ impl Pick<'_> {
             tolerations: subrequest.tolerations.clone(),
             binding_conditions: device.binding_conditions.clone(),
             binding_failure_conditions: device.binding_failure_conditions.clone(),
-            share_id: is_shared.then(|| uuid(seed)),
+            share_id: is_shared.then(|| share_uuid(seed)),
             consumed_capacity: is_shared.then(|| amounts.collect()),
             skip_node_operations: None,
         }
@@ -322,14 +322,14 @@ impl Pick<'_> {
 }
 
 /// Derives a version 4 UUID from the seed.
-fn uuid(seed: u64) -> String {
+fn share_uuid(seed: u64) -> String {
     let hex = format!("{:016x}{:016x}", mix(seed), mix(!seed));
     format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
 }
 
 /// Returns the nodes that can use all of these devices, or `None` for every node. A device's selector has a single
 /// term.
-fn node_selector_of(picks: &[&Pick<'_>], node: &str) -> Option<NodeSelector> {
+fn node_selector_of(picks: &[&PickedDevice<'_>], node: &str) -> Option<NodeSelector> {
     let offers = || picks.iter().map(|pick| pick.device.offer);
     let mut all = NodeSelectorTerm::default();
     if offers().any(|offer| offer.node_name().is_some() || offer.device().binds_to_node == Some(true)) {

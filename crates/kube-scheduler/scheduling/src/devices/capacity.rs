@@ -10,73 +10,76 @@ use super::pool::Generation;
 
 pub(super) type Amounts = BTreeMap<String, Quantity>;
 
-pub(super) fn read(list: Option<&BTreeMap<String, Text>>) -> Amounts {
-    list.into_iter().flatten().map(|(name, text)| (name.clone(), amount(text))).collect()
+pub(super) fn parse_amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts {
+    list.into_iter().flatten().map(|(name, text)| (name.clone(), parse_quantity(text))).collect()
 }
 
-fn amount(text: &Text) -> Quantity {
+fn parse_quantity(text: &Text) -> Quantity {
     text.0.parse().unwrap_or_default()
 }
 
 /// Returns how much of each capacity a request consumes, or `None` if even an unused device would be too small.
-pub(super) fn consumed(asked: &Amounts, device: &Device) -> Option<Amounts> {
+pub(super) fn consumed(requested: &Amounts, device: &Device) -> Option<Amounts> {
     let has = |name: &String| device.capacity.as_ref().is_some_and(|all| all.contains_key(name));
     let each = device.capacity.iter().flatten().map(|(name, capacity)| {
-        let taken = rounded(asked.get(name).copied(), capacity)?;
-        (taken <= amount(&capacity.value)).then(|| (name.clone(), taken))
+        let consumed_amount = round_to_policy(requested.get(name).copied(), capacity)?;
+        (consumed_amount <= parse_quantity(&capacity.value)).then(|| (name.clone(), consumed_amount))
     });
-    asked.keys().all(has).then(|| each.collect())?
+    requested.keys().all(has).then(|| each.collect())?
 }
 
 /// Rounds an amount up as the request policy requires. Without an amount, returns the default or else the whole
 /// capacity.
-fn rounded(asked: Option<Quantity>, capacity: &DeviceCapacity) -> Option<Quantity> {
+fn round_to_policy(requested: Option<Quantity>, capacity: &DeviceCapacity) -> Option<Quantity> {
     let policy = capacity.request_policy.as_ref();
-    let Some(asked) = asked else {
-        return Some(amount(policy.and_then(|policy| policy.default.as_ref()).unwrap_or(&capacity.value)));
+    let Some(requested) = requested else {
+        return Some(parse_quantity(policy.and_then(|policy| policy.default.as_ref()).unwrap_or(&capacity.value)));
     };
     match policy.map(|policy| (&policy.valid_range, &policy.valid_values)) {
-        Some((Some(range), _)) => in_range(asked, range),
-        Some((_, Some(values))) => values.iter().map(amount).find(|value| *value >= asked),
-        _ => Some(asked),
+        Some((Some(range), _)) => round_to_range(requested, range),
+        Some((_, Some(values))) => values.iter().map(parse_quantity).find(|value| *value >= requested),
+        _ => Some(requested),
     }
 }
 
-fn in_range(asked: Quantity, range: &CapacityRequestPolicyRange) -> Option<Quantity> {
-    let least = amount(&range.min);
-    let taken = match range.step.as_ref().map(|step| amount(step).value()) {
-        _ if asked <= least => least,
+fn round_to_range(requested: Quantity, range: &CapacityRequestPolicyRange) -> Option<Quantity> {
+    let least = parse_quantity(&range.min);
+    let consumed_amount = match range.step.as_ref().map(|step| parse_quantity(step).value()) {
+        _ if requested <= least => least,
         Some(step @ 1..) => {
-            let steps = ((asked - least).value() - 1) / step + 1;
-            Quantity::from_value(steps.checked_mul(step)?.checked_add(least.value())?, asked.format())
+            let steps = ((requested - least).value() - 1) / step + 1;
+            Quantity::from_value(steps.checked_mul(step)?.checked_add(least.value())?, requested.format())
         }
-        _ => asked,
+        _ => requested,
     };
-    range.max.as_ref().is_none_or(|most| taken <= amount(most)).then_some(taken)
+    range.max.as_ref().is_none_or(|most| consumed_amount <= parse_quantity(most)).then_some(consumed_amount)
 }
 
 /// Whether the shares together fit into the device's capacity.
-pub(super) fn holds<'a>(device: &Device, shares: impl Iterator<Item = &'a Amounts> + Clone) -> bool {
+pub(super) fn shares_fit<'a>(device: &Device, shares: impl Iterator<Item = &'a Amounts> + Clone) -> bool {
     device.capacity.iter().flatten().all(|(name, capacity)| {
         let sum = shares.clone().filter_map(|share| share.get(name)).fold(Quantity::ZERO, |sum, one| sum + *one);
-        sum <= amount(&capacity.value)
+        sum <= parse_quantity(&capacity.value)
     })
 }
 
 /// Whether the pool's counters have room for `device` beside those that are in use.
 pub(super) fn counters_allow(pool: &Generation, device: &Device, is_used: impl Fn(&Device) -> bool) -> bool {
     let sets = || pool.slices.iter().flat_map(|slice| slice.spec.shared_counters.iter().flatten());
-    counts(device).all(|(set, counter, needed)| {
+    consumed_counters(device).all(|(set, counter, needed)| {
         let there = sets().find(|declared| declared.name == set).and_then(|declared| declared.counters.get(counter));
-        let used = pool.offers.iter().map(|offer| offer.device()).filter(|other| is_used(other)).flat_map(counts);
+        let used =
+            pool.offers.iter().map(|offer| offer.device()).filter(|other| is_used(other)).flat_map(consumed_counters);
         let sum = used.filter(|used| (used.0, used.1) == (set, counter)).fold(needed, |sum, used| sum + used.2);
-        there.is_some_and(|there| sum <= amount(&there.value))
+        there.is_some_and(|there| sum <= parse_quantity(&there.value))
     })
 }
 
 /// Returns the counter set, name and amount of each counter that the device consumes.
-fn counts(device: &Device) -> impl Iterator<Item = (&str, &str, Quantity)> {
+fn consumed_counters(device: &Device) -> impl Iterator<Item = (&str, &str, Quantity)> {
     device.consumes_counters.iter().flatten().flat_map(|of| {
-        of.counters.iter().map(|(name, counter)| (of.counter_set.as_str(), name.as_str(), amount(&counter.value)))
+        of.counters
+            .iter()
+            .map(|(name, counter)| (of.counter_set.as_str(), name.as_str(), parse_quantity(&counter.value)))
     })
 }

@@ -24,10 +24,10 @@ impl Devices {
 }
 
 /// A pod that may need a generated ResourceClaim.
-pub(super) struct Extended<'a> {
+pub(super) struct ExtendedClaim<'a> {
     pod: &'a PodInfo,
     /// The pod's extended resources that a DeviceClass provides, with that class.
-    served: Vec<(&'a str, &'a str)>,
+    dra_resources: Vec<(&'a str, &'a str)>,
     name: String,
     /// The ResourceClaim from an earlier attempt, which may have been for another kind of node.
     pub known: Option<&'a Claim>,
@@ -40,14 +40,19 @@ struct NodeRequests {
     mappings: Vec<ContainerExtendedResourceRequest>,
 }
 
-impl<'a> Extended<'a> {
+impl<'a> ExtendedClaim<'a> {
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Option<Self> {
         pod.extended.first()?;
         let resources = pod.requests.exact.scalars.keys();
-        let served = Vec::from_iter(resources.filter_map(|name| Some((&**name, devices.class_of(name)?))));
+        let dra_resources = Vec::from_iter(resources.filter_map(|name| Some((&**name, devices.class_of(name)?))));
         let name = claim_name(&pod.name, &pod.uid);
         let known = devices.claim(&pod.namespace, &name).filter(|claim| claim.is_owned_by(pod));
-        (!served.is_empty() || known.is_some() || pod.names_extended_claim).then_some(Self { pod, served, name, known })
+        (!dra_resources.is_empty() || known.is_some() || pod.names_extended_claim).then_some(Self {
+            pod,
+            dra_resources,
+            name,
+            known,
+        })
     }
 
     /// Returns the existing ResourceClaim if its spec matches, or else a new one. Returns `None` if the node needs
@@ -89,7 +94,7 @@ impl<'a> Extended<'a> {
 
     fn requests_on(&self, node: &NodeInfo) -> NodeRequests {
         let mut asked = NodeRequests::default();
-        for (resource, class) in self.served.iter().filter(|(resource, _)| node.allocatable.get(resource) == 0) {
+        for (resource, class) in self.dra_resources.iter().filter(|(resource, _)| node.allocatable.get(resource) == 0) {
             asked.add(class, &Vec::from_iter(self.pod.extended.iter().filter(|of| of.resource == *resource)));
         }
         asked
@@ -102,23 +107,23 @@ impl NodeRequests {
     fn add(&mut self, class: &str, all: &[&ExtendedRequest]) {
         let mut lacking = Vec::new();
         for (at, &own) in all.iter().enumerate() {
-            let mut lacks = own.count;
-            for lender in all[at..].iter().filter(|lender| !lender.is_passing) {
-                if lacks > 0 {
-                    self.give(own, lender);
-                    lacks -= lender.count;
+            let mut missing = own.count;
+            for donor in all[at..].iter().filter(|donor| !donor.is_passing) {
+                if missing > 0 {
+                    self.add_mapping(own, donor);
+                    missing -= donor.count;
                 }
             }
-            lacking.extend((lacks > 0).then_some((own, lacks)));
+            lacking.extend((missing > 0).then_some((own, missing)));
             self.requests.extend((!own.is_passing).then(|| request(own, class, own.count)));
         }
-        if let Some(&(neediest, count)) = lacking.iter().max_by_key(|(_, lacks)| *lacks) {
-            self.requests.push(request(neediest, class, count));
-            lacking.iter().for_each(|(own, _)| self.give(own, neediest));
+        if let Some(&(largest, count)) = lacking.iter().max_by_key(|(_, missing)| *missing) {
+            self.requests.push(request(largest, class, count));
+            lacking.iter().for_each(|(own, _)| self.add_mapping(own, largest));
         }
     }
 
-    fn give(&mut self, to: &ExtendedRequest, of: &ExtendedRequest) {
+    fn add_mapping(&mut self, to: &ExtendedRequest, of: &ExtendedRequest) {
         self.mappings.push(ContainerExtendedResourceRequest {
             container_name: to.container.clone(),
             resource_name: to.resource.clone(),
@@ -143,7 +148,7 @@ pub fn extended_status(
     pod: &PodInfo,
     node: &NodeInfo,
 ) -> Option<Option<PodExtendedResourceClaimStatus>> {
-    Extended::new(devices, pod).map(|extended| extended.status(node))
+    ExtendedClaim::new(devices, pod).map(|extended| extended.status(node))
 }
 
 #[cfg(test)]
@@ -167,12 +172,12 @@ mod tests {
         let init = [counting("early", 2), sidecar, counting("late", 5)];
         let pod = pod("p", json!({"spec": {"initContainers": init, "containers": [counting("c", 2)]}}));
         let node = &node("a", json!({}));
-        let claim = Extended::new(&devices, &pod).and_then(|of| of.claim(node)).expect("a claim");
+        let claim = ExtendedClaim::new(&devices, &pod).and_then(|of| of.claim(node)).expect("a claim");
         let requests = api::devices::requests(&claim.object).iter();
-        let counts =
+        let consumed_counters =
             requests.filter_map(|request| Some(format!("{}={}", request.name, request.exactly.as_ref()?.count?)));
         assert_eq!(
-            Vec::from_iter(counts),
+            Vec::from_iter(consumed_counters),
             ["container-1-request-1=1", "container-3-request-1=2", "container-2-request-1=3"]
         );
         let given = extended_status(&devices, &pod, node).flatten().expect("a status").request_mappings;

@@ -1,8 +1,8 @@
 //! Dynamic resource allocation (KEP-4381): published devices, ResourceClaims and their allocations.
 //!
-//! Invariants: `taken` is derived from the allocations in `claims`, including assumed ones, and `near` counts the
-//! slices in `pools`. An allocation is assumed from the decision until its write completes. A ResourceClaim without a
-//! UID is one that the scheduler is creating. It stays only while it has an assumed allocation, or until the real
+//! Invariants: `in_use` is derived from the allocations in `claims`, including assumed ones, and `pools_by_node` counts
+//! the slices in `pools`. An allocation is assumed from the decision until its write completes. A ResourceClaim without
+//! a UID is one that the scheduler is creating. It stays only while it has an assumed allocation, or until the real
 //! object arrives.
 
 mod allocator;
@@ -23,7 +23,7 @@ use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClai
 use crate::key::Key;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-pub(crate) use allocator::{GIVEN_UP, allocate};
+pub(crate) use allocator::{LIMIT_ERROR, allocate};
 use capacity::Amounts;
 pub use extended::extended_status;
 use pool::{Pool, PoolId};
@@ -34,7 +34,7 @@ pub(crate) use subrequest::PendingClaim;
 use subrequest::{Class, Subrequest};
 
 /// The node name under which pools that are not local to one node are indexed.
-const ANYWHERE: &str = "";
+const ANY_NODE: &str = "";
 
 #[derive(Clone, Debug, Default, serde::Deserialize, serde::Serialize)]
 #[serde(from = "recorded::Objects", into = "recorded::Objects")]
@@ -43,8 +43,8 @@ pub struct Devices {
     classes: HashMap<Box<str>, Arc<Class>>,
     pools: HashMap<PoolId, Pool>,
     /// Each node's pools, with the number of their slices that name the node.
-    near: HashMap<Box<str>, BTreeMap<PoolId, usize>>,
-    taken: HashMap<PoolId, HashMap<Box<str>, Vec<Share>>>,
+    pools_by_node: HashMap<Box<str>, BTreeMap<PoolId, usize>>,
+    in_use: HashMap<PoolId, HashMap<Box<str>, Vec<Share>>>,
     taint_rules: BTreeMap<Box<str>, taint_rules::TaintRule>,
 }
 
@@ -75,7 +75,7 @@ impl Claim {
     }
 
     /// Whether `other` is the same object, or the created form of this one.
-    fn is(&self, other: &ResourceClaim) -> bool {
+    fn is_same_object(&self, other: &ResourceClaim) -> bool {
         let own = &self.object;
         own.metadata.uid == other.metadata.uid || (own.metadata.uid.is_none() && own.spec == other.spec)
     }
@@ -92,7 +92,7 @@ impl Devices {
 
     #[cfg(test)]
     pub(crate) fn has_allocations(&self) -> bool {
-        !self.taken.is_empty()
+        !self.in_use.is_empty()
     }
 
     /// Whether `claim` is still the newest known version.
@@ -101,13 +101,13 @@ impl Devices {
     }
 
     /// Stores or deletes a ResourceClaim, ignoring outdated versions. Returns whether devices became free.
-    pub fn set_claim(&mut self, key: &Key, seen: Option<Arc<ResourceClaim>>) -> bool {
-        let known = self.claims.get(key).zip(seen.as_ref());
-        let known = known.filter(|(known, seen)| known.is(seen));
+    pub fn set_claim(&mut self, key: &Key, observed: Option<Arc<ResourceClaim>>) -> bool {
+        let known = self.claims.get(key).zip(observed.as_ref());
+        let known = known.filter(|(known, observed)| known.is_same_object(observed));
         let next = match known {
-            Some((known, seen)) if version(seen) < version(&known.object) => return false,
-            Some((known, seen)) => Some(Claim { object: seen.clone(), ..known.clone() }),
-            None => seen.map(Claim::new),
+            Some((known, observed)) if version(observed) < version(&known.object) => return false,
+            Some((known, observed)) => Some(Claim { object: observed.clone(), ..known.clone() }),
+            None => observed.map(Claim::new),
         };
         self.replace(key, next)
     }
@@ -117,7 +117,7 @@ impl Devices {
     pub fn assume(&mut self, key: &Key, of: &Arc<ResourceClaim>, assumed: Option<Arc<AllocationResult>>) -> bool {
         let is_new = of.metadata.uid.is_none();
         let next = match self.claims.get(key) {
-            Some(known) if is_new || known.is(of) => Claim { assumed, ..known.clone() },
+            Some(known) if is_new || known.is_same_object(of) => Claim { assumed, ..known.clone() },
             None if is_new => Claim { assumed, ..Claim::new(of.clone()) },
             _ => return false,
         };
@@ -126,47 +126,48 @@ impl Devices {
 
     /// Like [`Devices::set_claim`], for the response to a write. It does not bring back a ResourceClaim that was
     /// deleted meanwhile.
-    pub fn set_written_claim(&mut self, key: &Key, answer: Option<Arc<ResourceClaim>>) -> bool {
-        let is_known = |answer: &Arc<ResourceClaim>| self.claims.get(key).is_some_and(|known| known.is(answer));
-        answer.filter(is_known).is_some_and(|answer| self.set_claim(key, Some(answer)))
+    pub fn set_written_claim(&mut self, key: &Key, response: Option<Arc<ResourceClaim>>) -> bool {
+        let is_known =
+            |response: &Arc<ResourceClaim>| self.claims.get(key).is_some_and(|known| known.is_same_object(response));
+        response.filter(is_known).is_some_and(|response| self.set_claim(key, Some(response)))
     }
 
     fn replace(&mut self, key: &Key, next: Option<Claim>) -> bool {
         let before = self.claims.remove(key);
         let (had, has) = (before.as_ref().and_then(Claim::allocation), next.as_ref().and_then(Claim::allocation));
-        had.into_iter().for_each(|had| self.give_back(key, had));
-        has.into_iter().for_each(|has| self.take(key, has));
+        had.into_iter().for_each(|had| self.mark_free(key, had));
+        has.into_iter().for_each(|has| self.mark_allocated(key, has));
         let freed = had.is_some() && had.map(results) != has.map(results);
         self.claims.extend(next.map(|next| (key.clone(), next)));
         freed
     }
 
     /// Marks the allocated devices as in use. Admin access does not count.
-    fn take(&mut self, claim: &Key, allocation: &AllocationResult) {
+    fn mark_allocated(&mut self, claim: &Key, allocation: &AllocationResult) {
         for result in results(allocation).iter().filter(|result| result.admin_access != Some(true)) {
-            let amounts = result.share_id.as_ref().map(|_| capacity::read(result.consumed_capacity.as_ref()));
-            let pool = self.taken.entry(PoolId::new(&result.driver, &result.pool)).or_default();
+            let amounts = result.share_id.as_ref().map(|_| capacity::parse_amounts(result.consumed_capacity.as_ref()));
+            let pool = self.in_use.entry(PoolId::new(&result.driver, &result.pool)).or_default();
             pool.entry(result.device.as_str().into()).or_default().push(Share { claim: claim.clone(), amounts });
         }
     }
 
-    fn give_back(&mut self, claim: &Key, allocation: &AllocationResult) {
+    fn mark_free(&mut self, claim: &Key, allocation: &AllocationResult) {
         for result in results(allocation) {
             let id = PoolId::new(&result.driver, &result.pool);
-            let Some(pool) = self.taken.get_mut(&id) else { continue };
+            let Some(pool) = self.in_use.get_mut(&id) else { continue };
             let Some(shares) = pool.get_mut(&*result.device) else { continue };
             shares.retain(|share| share.claim != *claim);
             if shares.is_empty() {
                 pool.remove(&*result.device);
             }
             if pool.is_empty() {
-                self.taken.remove(&id);
+                self.in_use.remove(&id);
             }
         }
     }
 
     fn shares(&self, pool: &PoolId, device: &str) -> &[Share] {
-        self.taken.get(pool).and_then(|pool| pool.get(device)).map_or(&[], Vec::as_slice)
+        self.in_use.get(pool).and_then(|pool| pool.get(device)).map_or(&[], Vec::as_slice)
     }
 
     pub fn set_class(&mut self, name: &str, class: Option<&DeviceClass>) {
@@ -185,30 +186,33 @@ impl Devices {
             if pool.is_empty() {
                 self.pools.remove(&id);
             }
-            self.count(old, false);
+            self.update_node_index(old, false);
         }
         if let Some(new) = new {
             self.pools.entry(PoolId::of(new)).or_default().insert(new.clone());
-            self.count(new, true);
+            self.update_node_index(new, true);
         }
     }
 
-    fn count(&mut self, slice: &ResourceSlice, is_there: bool) {
-        let (node, id) = (slice.spec.node_name.as_deref().unwrap_or(ANYWHERE), PoolId::of(slice));
-        let pools = self.near.entry(node.into()).or_default();
+    fn update_node_index(&mut self, slice: &ResourceSlice, is_added: bool) {
+        let (node, id) = (slice.spec.node_name.as_deref().unwrap_or(ANY_NODE), PoolId::of(slice));
+        let pools = self.pools_by_node.entry(node.into()).or_default();
         let slices = pools.entry(id.clone()).or_default();
-        *slices = if is_there { *slices + 1 } else { slices.saturating_sub(1) };
+        *slices = if is_added { *slices + 1 } else { slices.saturating_sub(1) };
         if *slices == 0 {
             pools.remove(&id);
         }
         if pools.is_empty() {
-            self.near.remove(node);
+            self.pools_by_node.remove(node);
         }
     }
 
     /// Returns the pools that may have devices for a node, sorted by name.
-    fn pools_near(&self, node: &NodeInfo) -> BTreeMap<&PoolId, &Pool> {
-        let ids = [&*node.name, ANYWHERE].into_iter().filter_map(|name| self.near.get(name)).flat_map(BTreeMap::keys);
+    fn pools_for_node(&self, node: &NodeInfo) -> BTreeMap<&PoolId, &Pool> {
+        let ids = [&*node.name, ANY_NODE]
+            .into_iter()
+            .filter_map(|name| self.pools_by_node.get(name))
+            .flat_map(BTreeMap::keys);
         ids.filter_map(|id| self.pools.get_key_value(id)).collect()
     }
 }

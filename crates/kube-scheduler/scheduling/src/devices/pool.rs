@@ -38,7 +38,7 @@ pub(super) struct Generation {
     pub slices: Vec<Arc<ResourceSlice>>,
     pub offers: Vec<PoolDevice>,
     /// Whether all slices are present and device names are unique. Otherwise, nothing is allocated from the pool.
-    pub is_whole: bool,
+    pub is_usable: bool,
 }
 
 /// A device, and where it can be used.
@@ -47,7 +47,7 @@ pub(super) struct PoolDevice {
     slice: Arc<ResourceSlice>,
     at: usize,
     terms: Option<Box<[NodeTerm]>>,
-    subject: OnceLock<Subject>,
+    cel_input: OnceLock<Subject>,
 }
 
 impl Pool {
@@ -77,9 +77,9 @@ impl Pool {
             let slices: Vec<_> = slices.cloned().collect();
             let offers: Vec<PoolDevice> = slices.iter().flat_map(PoolDevice::all).collect();
             let mut names = HashSet::new();
-            let is_whole = slices.iter().all(|slice| slice.spec.pool.resource_slice_count == slices.len() as i64)
+            let is_usable = slices.iter().all(|slice| slice.spec.pool.resource_slice_count == slices.len() as i64)
                 && offers.iter().all(|offer| names.insert(&offer.device().name));
-            Arc::new(Generation { slices, offers, is_whole })
+            Arc::new(Generation { slices, offers, is_usable })
         })
     }
 }
@@ -87,7 +87,7 @@ impl Pool {
 impl PoolDevice {
     fn all(slice: &Arc<ResourceSlice>) -> impl Iterator<Item = PoolDevice> {
         (0..slice.spec.devices.as_ref().map_or(0, Vec::len)).map(|at| {
-            let mut offer = PoolDevice { slice: slice.clone(), at, terms: None, subject: OnceLock::new() };
+            let mut offer = PoolDevice { slice: slice.clone(), at, terms: None, cel_input: OnceLock::new() };
             offer.terms = offer.node_selector().map(|of| of.node_selector_terms.iter().map(NodeTerm::new).collect());
             offer
         })
@@ -97,8 +97,8 @@ impl PoolDevice {
         &self.slice.spec.devices.as_deref().unwrap_or_default()[self.at]
     }
 
-    pub fn subject(&self) -> &Subject {
-        self.subject.get_or_init(|| Subject::new(&self.slice.spec.driver, self.device()))
+    pub fn cel_input(&self) -> &Subject {
+        self.cel_input.get_or_init(|| Subject::new(&self.slice.spec.driver, self.device()))
     }
 
     /// Returns the device's node, which is set either on the slice or on the device.
@@ -110,7 +110,7 @@ impl PoolDevice {
         self.slice.spec.node_selector.as_ref().or(self.device().node_selector.as_ref())
     }
 
-    pub fn reaches(&self, node: &NodeInfo) -> bool {
+    pub fn is_available_on(&self, node: &NodeInfo) -> bool {
         self.node_name().is_none_or(|name| *name == *node.name)
             && self.terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
     }

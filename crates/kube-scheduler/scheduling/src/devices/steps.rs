@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 
 use super::allocator::CostBudget;
-use super::extended::Extended;
+use super::extended::ExtendedClaim;
 use super::{Claim, Devices, PendingClaim, PoolId, allocate};
 use crate::node::NodeInfo;
 use crate::pod::{DeviceClaim, PodInfo};
@@ -54,7 +54,7 @@ impl Step {
 pub(crate) struct PodClaims<'a> {
     pub devices: &'a Devices,
     pod: &'a PodInfo,
-    extended: Option<Extended<'a>>,
+    extended: Option<ExtendedClaim<'a>>,
     pub allocated: Vec<Allocated<'a>>,
     pub wanted: Vec<PendingClaim<'a>>,
     pub budget: CostBudget,
@@ -73,14 +73,14 @@ pub(crate) struct Allocated<'a> {
 impl<'a> PodClaims<'a> {
     /// An error is the reason why the pod is currently unschedulable on every node.
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
-        let extended = Extended::new(devices, pod);
+        let extended = ExtendedClaim::new(devices, pod);
         if extended.is_some() && pod.extended.len() > MAX_EXTENDED {
             return Err(format!("pod has more than {MAX_EXTENDED} extended resource requests"));
         }
-        Ok(Self { extended, ..Self::named(devices, pod)? })
+        Ok(Self { extended, ..Self::from_spec(devices, pod)? })
     }
 
-    fn named(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
+    fn from_spec(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
         let (allocated, wanted, unallocated, budget, error) = Default::default();
         let mut needs = PodClaims { devices, pod, extended: None, allocated, wanted, unallocated, budget, error };
         for (at, named) in pod.device_claims.iter().enumerate() {
@@ -95,7 +95,7 @@ impl<'a> PodClaims<'a> {
     fn add(&mut self, claim: &'a Claim) -> Result<(), String> {
         match claim.allocation() {
             Some(allocation) => {
-                self.allocated.push(Allocated { claim, terms: terms(self.devices, self.pod, claim, allocation) });
+                self.allocated.push(Allocated { claim, terms: node_terms(self.devices, self.pod, claim, allocation) });
             }
             None => {
                 self.wanted.push(PendingClaim::new(claim, self.devices)?);
@@ -110,13 +110,13 @@ impl<'a> PodClaims<'a> {
     }
 
     /// Calls `look` with these claims plus the one for extended resources that the pod would need on the node.
-    pub fn on<T>(&self, node: &NodeInfo, look: impl FnOnce(&PodClaims<'_>) -> T) -> Result<T, String> {
+    pub fn for_node<T>(&self, node: &NodeInfo, check: impl FnOnce(&PodClaims<'_>) -> T) -> Result<T, String> {
         let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
-            return Ok(look(self));
+            return Ok(check(self));
         };
-        let mut all = PodClaims { budget: self.budget.clone(), ..PodClaims::named(self.devices, self.pod)? };
+        let mut all = PodClaims { budget: self.budget.clone(), ..PodClaims::from_spec(self.devices, self.pod)? };
         all.add(&claim)?;
-        Ok(look(&all))
+        Ok(check(&all))
     }
 
     /// Returns the step that releases the devices that an earlier attempt allocated for extended resources.
@@ -128,8 +128,8 @@ impl<'a> PodClaims<'a> {
     fn undo_extended(&self, node: &NodeInfo) -> Option<Step> {
         let extended = self.extended.as_ref()?;
         let known = extended.known.filter(|_| !matches!(extended.claim(node), Some(Cow::Borrowed(_))))?;
-        let is_idle = known.allocation().is_none() && known.object.metadata.deletion_timestamp.is_none();
-        let otherwise = if is_idle { Step::Discard } else { Step::Await };
+        let is_unused = known.allocation().is_none() && known.object.metadata.deletion_timestamp.is_none();
+        let otherwise = if is_unused { Step::Discard } else { Step::Await };
         Some(self.release_extended().unwrap_or_else(|| otherwise(known.object.clone())))
     }
 
@@ -161,9 +161,9 @@ fn find<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<
 
 /// Returns the nodes that can use an allocation. There are none if a device failed to prepare, or has an untolerated
 /// NoExecute taint and the pod has no reservation yet.
-fn terms(devices: &Devices, pod: &PodInfo, claim: &Claim, allocation: &AllocationResult) -> Option<Vec<NodeTerm>> {
+fn node_terms(devices: &Devices, pod: &PodInfo, claim: &Claim, allocation: &AllocationResult) -> Option<Vec<NodeTerm>> {
     let is_unusable = |result: &DeviceRequestAllocationResult| {
-        result.binding_failure_conditions.iter().flatten().any(|condition| holds(&claim.object, result, condition))
+        result.binding_failure_conditions.iter().flatten().any(|condition| is_true(&claim.object, result, condition))
             || (!is_reserved_for(&claim.object, &pod.uid) && has_no_execute_taint(devices, result))
     };
     if results(allocation).iter().any(is_unusable) {
@@ -183,7 +183,7 @@ fn has_no_execute_taint(devices: &Devices, result: &DeviceRequestAllocationResul
 }
 
 /// Whether a driver reports this condition of a device as true.
-fn holds(claim: &ResourceClaim, of: &DeviceRequestAllocationResult, condition: &str) -> bool {
+fn is_true(claim: &ResourceClaim, of: &DeviceRequestAllocationResult, condition: &str) -> bool {
     let reports = claim.status.iter().flat_map(|status| status.devices.iter().flatten());
     let reports =
         reports.filter(|report| (&report.driver, &report.pool, &report.device) == (&of.driver, &of.pool, &of.device));
@@ -193,7 +193,7 @@ fn holds(claim: &ResourceClaim, of: &DeviceRequestAllocationResult, condition: &
 }
 
 impl Allocated<'_> {
-    pub fn reaches(&self, node: &NodeInfo) -> bool {
+    pub fn is_available_on(&self, node: &NodeInfo) -> bool {
         self.terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
     }
 
@@ -203,9 +203,9 @@ impl Allocated<'_> {
 
     fn step(&self, pod: &PodInfo, timeout: Duration, now: Timestamp) -> Option<Step> {
         let (claim, allocation) = (&self.claim.object, self.claim.allocation()?);
-        let is_prepared = results(allocation)
-            .iter()
-            .all(|result| result.binding_conditions.iter().flatten().all(|condition| holds(claim, result, condition)));
+        let is_prepared = results(allocation).iter().all(|result| {
+            result.binding_conditions.iter().flatten().all(|condition| is_true(claim, result, condition))
+        });
         let age =
             allocation.allocation_timestamp.as_ref().and_then(|at| Duration::try_from(now.duration_since(at.0)).ok());
         let is_late = age.is_some_and(|age| age >= timeout);
@@ -221,8 +221,8 @@ impl Allocated<'_> {
 
 /// Returns a release step, unless the claim is reserved only for others or is being written.
 fn release(claim: &Claim, pod: &PodInfo) -> Option<Step> {
-    let has_a_say = consumers(&claim.object).is_empty() || is_reserved_for(&claim.object, &pod.uid);
-    (has_a_say && claim.assumed.is_none()).then(|| Step::Release(claim.object.clone()))
+    let may_release = consumers(&claim.object).is_empty() || is_reserved_for(&claim.object, &pod.uid);
+    (may_release && claim.assumed.is_none()).then(|| Step::Release(claim.object.clone()))
 }
 
 /// Releases a terminating ResourceClaim that is reserved for the pod, which will never use it.
@@ -246,6 +246,6 @@ pub fn steps(
     match needs.undo_extended(node) {
         _ if needs.is_empty() => Ok(Vec::new()),
         Some(step) => Ok(vec![step]),
-        None => needs.on(node, |all| all.steps(node, seed, timeout, now))?,
+        None => needs.for_node(node, |all| all.steps(node, seed, timeout, now))?,
     }
 }

@@ -105,7 +105,9 @@ impl Subrequest {
         };
         Ok(Self {
             selectors: compiled(&request.selectors).map_err(|why| format!("request {name}: {why}"))?,
-            capacity: capacity::read(request.capacity.as_ref().and_then(|capacity| capacity.requests.as_ref())),
+            capacity: capacity::parse_amounts(
+                request.capacity.as_ref().and_then(|capacity| capacity.requests.as_ref()),
+            ),
             class: request.device_class_name,
             tolerations: request.tolerations,
             name,
@@ -122,8 +124,8 @@ impl Subrequest {
             for (at, selector) in selectors.iter().enumerate() {
                 let failed = |cause: &str| format!("{whose} {name}: selector #{at}: CEL runtime error: {cause}");
                 let mut cost = 0;
-                let is_selected = offer.subject().is_selected_by(selector, &mut cost);
-                budget.spend(cost)?;
+                let is_selected = offer.cel_input().is_selected_by(selector, &mut cost);
+                budget.charge_cost(cost)?;
                 if !is_selected.map_err(|error| failed(error.cause()))? {
                     return Ok(false);
                 }
@@ -140,7 +142,7 @@ impl Subrequest {
     }
 
     /// Whether a list of request names includes this request. An empty list includes all.
-    pub fn is_among(&self, names: &Option<Vec<String>>) -> bool {
+    pub fn is_named_in(&self, names: &Option<Vec<String>>) -> bool {
         let request = self.name.split('/').next();
         let names = names.as_deref().unwrap_or_default();
         names.is_empty() || names.iter().any(|name| *name == self.name || Some(&**name) == request)

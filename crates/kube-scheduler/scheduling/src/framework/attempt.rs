@@ -25,7 +25,7 @@ pub struct Attempt<'a> {
     pub(crate) nominated_node: Option<usize>,
 }
 
-type Verdict = Result<(), (&'static str, Rejection)>;
+type FilterResult = Result<(), (&'static str, Rejection)>;
 
 impl<'a> Attempt<'a> {
     pub(crate) fn new(cycle @ Cycle { snapshot, pod }: Cycle<'a>, seed: u64) -> Self {
@@ -36,18 +36,18 @@ impl<'a> Attempt<'a> {
 
     /// Runs the filters on `node`, with and without its nominated pods of equal or higher priority. Upstream calls this
     /// `RunFilterPluginsWithNominatedPods`.
-    pub fn fits(&mut self, node: &NodeInfo) -> Verdict {
+    pub fn fits(&mut self, node: &NodeInfo) -> FilterResult {
         let Cycle { snapshot, pod } = self.cycle;
-        let expected = |p: &&Arc<PodInfo>| p.priority >= pod.priority && p.uid != pod.uid;
-        let nominated: Vec<_> = snapshot.nominated(&node.name).iter().filter(expected).cloned().collect();
+        let must_count = |p: &&Arc<PodInfo>| p.priority >= pod.priority && p.uid != pod.uid;
+        let nominated: Vec<_> = snapshot.nominated(&node.name).iter().filter(must_count).cloned().collect();
         if !nominated.is_empty() {
             let mut with_nominated = node.clone();
             nominated.iter().for_each(|p| self.add_pod(p.clone(), &mut with_nominated));
-            let verdict = check(&self.filters, &with_nominated);
+            let verdict = run_filters(&self.filters, &with_nominated);
             nominated.iter().for_each(|p| self.remove_pod(p, &mut with_nominated));
             verdict?;
         }
-        check(&self.filters, node)
+        run_filters(&self.filters, node)
     }
 
     /// Like [`Attempt::fits`] for the snapshot's node at index `at`, but uses the cache and records a rejection.
@@ -56,14 +56,14 @@ impl<'a> Attempt<'a> {
         let snapshot = self.cycle.snapshot;
         let node = || &*snapshot.nodes()[at];
         // Nominated pods must be added to all filters at once, so the cache is bypassed if some filters are not local.
-        let is_apart = self.local < self.filters.len() && !snapshot.nominated(&node().name).is_empty();
-        let class = self.class.as_deref().filter(|_| self.nominated_node != Some(at) && !is_apart);
+        let bypasses_cache = self.local < self.filters.len() && !snapshot.nominated(&node().name).is_empty();
+        let class = self.class.as_deref().filter(|_| self.nominated_node != Some(at) && !bypasses_cache);
         match class.map(|class| class.verdicts.get(at, snapshot.version(at))) {
             Some(Some(Err((plugin, rejection)))) => {
                 self.diagnosis.reject(at, plugin, rejection);
                 false
             }
-            Some(Some(Ok(()))) => self.record(at, check(&self.filters[self.local..], node())),
+            Some(Some(Ok(()))) => self.record(at, run_filters(&self.filters[self.local..], node())),
             Some(None) => self.cache_and_filter(at),
             None => {
                 let verdict = self.fits(node());
@@ -75,15 +75,15 @@ impl<'a> Attempt<'a> {
     /// Rejects the leading nodes of `places` that have the same cached rejection, and returns their number. In a full
     /// cluster this skips thousands of nodes.
     #[inline]
-    pub(crate) fn skip_rejected(&mut self, places: &[u32]) -> usize {
+    pub(crate) fn skip_rejected(&mut self, indexes: &[u32]) -> usize {
         let Some(class) = self.class.as_deref().filter(|_| self.local == self.filters.len()) else { return 0 };
         let (snapshot, nominated_node) = (self.cycle.snapshot, self.nominated_node);
-        let others = places.iter().map(|at| *at as usize).take_while(|at| nominated_node != Some(*at));
-        let mut objections = others.map_while(|at| class.verdicts.get(at, snapshot.version(at))?.as_ref().err());
-        let Some((plugin, why)) = objections.next() else { return 0 };
+        let others = indexes.iter().map(|at| *at as usize).take_while(|at| nominated_node != Some(*at));
+        let mut rejections = others.map_while(|at| class.verdicts.get(at, snapshot.version(at))?.as_ref().err());
+        let Some((plugin, why)) = rejections.next() else { return 0 };
         let count =
-            1 + objections.take_while(|next| std::ptr::eq(next.0, *plugin) && Arc::ptr_eq(&next.1, why)).count();
-        self.diagnosis.reject_all(&places[..count], plugin, why);
+            1 + rejections.take_while(|next| std::ptr::eq(next.0, *plugin) && Arc::ptr_eq(&next.1, why)).count();
+        self.diagnosis.reject_all(&indexes[..count], plugin, why);
         count
     }
 
@@ -91,16 +91,17 @@ impl<'a> Attempt<'a> {
     fn cache_and_filter(&mut self, at: usize) -> bool {
         let (snapshot, local) = (self.cycle.snapshot, self.local);
         let node = &snapshot.nodes()[at];
-        let verdict = if local == self.filters.len() { self.fits(node) } else { check(&self.filters[..local], node) };
+        let verdict =
+            if local == self.filters.len() { self.fits(node) } else { run_filters(&self.filters[..local], node) };
         let class = self.class.as_mut().expect("the caller found a cache");
-        let verdict = verdict.map_err(|(plugin, why)| (plugin, class.share(why)));
+        let verdict = verdict.map_err(|(plugin, why)| (plugin, class.intern(why)));
         class.verdicts.put(at, snapshot.version(at), verdict);
         self.filter_node(at)
     }
 
-    fn record(&mut self, at: usize, verdict: Verdict) -> bool {
+    fn record(&mut self, at: usize, verdict: FilterResult) -> bool {
         let Err((plugin, why)) = verdict else { return true };
-        let why = self.share(why);
+        let why = self.intern(why);
         self.diagnosis.reject(at, plugin, &why);
         false
     }
@@ -114,25 +115,25 @@ impl<'a> Attempt<'a> {
         let snapshot = self.cycle.snapshot;
         let version = (snapshot.version(at), snapshot.budgets_version());
         if self.local < self.filters.len() {
-            return find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.share(why));
+            return find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.intern(why));
         }
-        let known = self.class_for(at).and_then(|class| class.candidates.get(at, version).cloned());
+        let known = self.cache_for(at).and_then(|class| class.candidates.get(at, version).cloned());
         known.unwrap_or_else(|| {
-            let found = find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.share(why));
-            if let Some(class) = self.class_for(at) {
+            let found = find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.intern(why));
+            if let Some(class) = self.cache_for(at) {
                 class.candidates.put(at, version, found.clone());
             }
             found
         })
     }
 
-    fn class_for(&mut self, at: usize) -> Option<&mut LocalResults> {
+    fn cache_for(&mut self, at: usize) -> Option<&mut LocalResults> {
         if self.nominated_node == Some(at) { None } else { self.class.as_deref_mut() }
     }
 
-    fn share(&mut self, rejection: Rejection) -> Arc<Rejection> {
+    fn intern(&mut self, rejection: Rejection) -> Arc<Rejection> {
         match &mut self.class {
-            Some(class) => class.share(rejection),
+            Some(class) => class.intern(rejection),
             None => Arc::new(rejection),
         }
     }
@@ -150,6 +151,6 @@ impl<'a> Attempt<'a> {
     }
 }
 
-fn check(filters: &[(&'static str, Box<dyn Filter + '_>)], node: &NodeInfo) -> Verdict {
+fn run_filters(filters: &[(&'static str, Box<dyn Filter + '_>)], node: &NodeInfo) -> FilterResult {
     filters.iter().try_for_each(|(name, filter)| filter.filter(node).map_err(|rejection| (*name, rejection)))
 }

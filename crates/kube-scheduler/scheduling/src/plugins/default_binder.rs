@@ -1,4 +1,5 @@
-//! DefaultBinder: only a name here. The `scheduler` crate's binder of that name sends the Binding.
+//! DefaultBinder: a placeholder, so that profiles can enable it. The `scheduler` crate's binder of the same name sends
+//! the Binding.
 
 use crate::framework::Plugin;
 

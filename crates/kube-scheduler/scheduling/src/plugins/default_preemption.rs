@@ -1,6 +1,6 @@
 //! DefaultPreemption: when a pod fits on no node, chooses a node and the lower-priority pods to evict from it.
 //!
-//! 1. `ineligible` checks that the pod may preempt (upstream's `PodEligibleToPreemptOthers`).
+//! 1. `ineligibility_reason` checks that the pod may preempt (upstream's `PodEligibleToPreemptOthers`).
 //! 2. `dry_run` visits the nodes where eviction can help, until it has enough candidates (`DryRunPreemption`).
 //! 3. `select_victims` chooses the victims on each of them (`SelectVictimsOnNode`).
 //! 4. [`best`] picks the candidate with the lowest cost (`pickOneNodeForPreemption`).
@@ -70,10 +70,10 @@ impl Plugin for DefaultPreemption {
 
 impl DefaultPreemption {
     fn preempt(&self, attempt: &mut Attempt<'_>) -> PostFilter {
-        if let Some(message) = ineligible(attempt) {
+        if let Some(message) = ineligibility_reason(attempt) {
             return PostFilter { message: message.into(), ..PostFilter::default() };
         }
-        let nodes = helpful_nodes(attempt);
+        let nodes = resolvable_nodes(attempt);
         let (candidates, diagnosis) = self.dry_run(attempt, &nodes);
         match best(&candidates) {
             Some(candidate) => PostFilter {
@@ -91,22 +91,22 @@ impl DefaultPreemption {
     fn dry_run(&self, attempt: &mut Attempt<'_>, nodes: &[u32]) -> (Vec<Arc<Candidate>>, Diagnosis) {
         let unhelpful = Rejection::unresolvable("Preemption is not helpful for scheduling");
         let mut diagnosis = Diagnosis::new(attempt.diagnosis.all_nodes);
-        diagnosis.absent = Some(unhelpful);
+        diagnosis.unevaluated = Some(unhelpful);
         let share = nodes.len() * self.min_candidate_nodes_percentage / 100;
         let enough = share.max(self.min_candidate_nodes_absolute).min(nodes.len());
         let start = if nodes.is_empty() { 0 } else { mix(attempt.seed) as usize % nodes.len() };
-        let (mut candidates, mut harmless) = (Vec::new(), false);
+        let (mut candidates, mut non_violating) = (Vec::new(), false);
         for at in nodes[start..].iter().chain(&nodes[..start]) {
             match attempt.candidate(*at as usize, select_victims) {
                 // The pod fits without victims, so only an extender rejected this node.
                 Ok(candidate) if candidate.victims.is_empty() => {}
                 Ok(candidate) => {
-                    harmless |= candidate.violations() == 0;
+                    non_violating |= candidate.violations() == 0;
                     candidates.push(candidate);
                 }
                 Err(rejection) => diagnosis.reject(*at as usize, NAME, &rejection),
             }
-            if harmless && candidates.len() >= enough {
+            if non_violating && candidates.len() >= enough {
                 break;
             }
         }
@@ -115,7 +115,7 @@ impl DefaultPreemption {
 }
 
 /// Returns why the pod may not preempt now, if there is a reason.
-fn ineligible(attempt: &Attempt<'_>) -> Option<&'static str> {
+fn ineligibility_reason(attempt: &Attempt<'_>) -> Option<&'static str> {
     let pod = attempt.cycle.pod;
     if pod.never_preempts {
         return Some("not eligible due to preemptionPolicy=Never.");
@@ -126,15 +126,15 @@ fn ineligible(attempt: &Attempt<'_>) -> Option<&'static str> {
     if attempt.diagnosis.of(at).is_some_and(|d| !d.rejection.resolvable) {
         return None;
     }
-    let leaving = |p: &&Arc<PodInfo>| p.priority < pod.priority && p.preempted;
-    let waits = attempt.cycle.snapshot.nodes()[at].pods.iter().any(|p| leaving(&p));
+    let is_terminating_victim = |p: &&Arc<PodInfo>| p.priority < pod.priority && p.preempted;
+    let waits = attempt.cycle.snapshot.nodes()[at].pods.iter().any(|p| is_terminating_victim(&p));
     waits.then_some("not eligible due to a terminating pod on the nominated node.")
 }
 
 /// Returns the indexes of the nodes that failed a filter as `Unschedulable`, not `UnschedulableAndUnresolvable`.
-fn helpful_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
+fn resolvable_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
     if let Some(rejection) = &attempt.diagnosis.pre_filter {
-        return if rejection.resolvable { attempt.cycle.snapshot.in_order().to_vec() } else { Vec::new() };
+        return if rejection.resolvable { attempt.cycle.snapshot.zone_order().to_vec() } else { Vec::new() };
     }
     attempt.diagnosis.resolvable()
 }
@@ -170,10 +170,10 @@ fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Candidat
 ///
 /// Returns the pods that could not be kept, and how many of them are protected.
 fn reprieve(attempt: &mut Attempt<'_>, node: &mut NodeInfo, potential: &[Arc<PodInfo>]) -> (Vec<Arc<PodInfo>>, usize) {
-    let (violating, harmless) = split_by_budget(potential, attempt.cycle.snapshot);
+    let (violating, non_violating) = split_by_budget(potential, attempt.cycle.snapshot);
     let protected = violating.len();
     let (mut victims, mut violations) = (Vec::new(), 0);
-    for (i, pod) in violating.into_iter().chain(harmless).enumerate() {
+    for (i, pod) in violating.into_iter().chain(non_violating).enumerate() {
         attempt.add_pod(pod.clone(), node);
         if attempt.fits(node).is_err() {
             attempt.remove_pod(&pod, node);
@@ -218,17 +218,17 @@ fn split_by_budget(pods: &[Arc<PodInfo>], snapshot: &Snapshot) -> (Vec<Arc<PodIn
 /// Describes the result for each node, in the snapshot's order, for `kubeadm explain`. Empty if the pod may not
 /// preempt.
 pub(crate) fn explain_nodes(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<String> {
-    if ineligible(attempt).is_some() {
+    if ineligibility_reason(attempt).is_some() {
         return Vec::new();
     }
     let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.candidates));
     let mut messages = vec!["preemption would not help".to_owned(); nodes.len()];
-    for at in helpful_nodes(attempt).into_iter().map(|at| at as usize) {
+    for at in resolvable_nodes(attempt).into_iter().map(|at| at as usize) {
         messages[at] = match select_victims(attempt, &nodes[at]) {
             Ok(candidate) => {
-                let is_weighed = post.candidates.iter().any(|weighed| weighed.node == candidate.node);
+                let was_considered = post.candidates.iter().any(|weighed| weighed.node == candidate.node);
                 let victims = Vec::from_iter(candidate.victims.iter().map(|victim| victim.key())).join(", ");
-                match chosen.as_ref().filter(|_| is_weighed) {
+                match chosen.as_ref().filter(|_| was_considered) {
                     Some(chosen) if chosen.node == candidate.node => {
                         format!("would evict {victims}, which is the least disruptive option")
                     }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{ArgsError, parse};
-use crate::devices::{BINDING_TIMEOUT, GIVEN_UP, PendingClaim, PodClaims, allocate, release_deleted};
+use crate::devices::{BINDING_TIMEOUT, LIMIT_ERROR, PendingClaim, PodClaims, allocate, release_deleted};
 use crate::event::Event;
 use crate::framework::attempt::Attempt;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
@@ -64,15 +64,15 @@ impl Plugin for DynamicResources {
             return PreFilter::Skip;
         }
         match PodClaims::new(&snapshot.devices, pod) {
-            Ok(needs) if needs.is_empty() => PreFilter::Skip,
-            Ok(needs) => PreFilter::Check(Box::new(needs)),
+            Ok(claims) if claims.is_empty() => PreFilter::Skip,
+            Ok(claims) => PreFilter::Check(Box::new(claims)),
             Err(why) => PreFilter::Reject(Rejection::unresolvable(why)),
         }
     }
 
     fn pre_score<'a>(&'a self, Cycle { snapshot, pod }: Cycle<'a>, _: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        let needs = PodClaims::new(&snapshot.devices, pod).ok()?;
-        needs.wanted.iter().any(PendingClaim::has_alternatives).then(|| Box::new(needs) as Box<dyn Score>)
+        let claims = PodClaims::new(&snapshot.devices, pod).ok()?;
+        claims.wanted.iter().any(PendingClaim::has_alternatives).then(|| Box::new(claims) as Box<dyn Score>)
     }
 
     /// Releases a ResourceClaim whose allocation ties the pod to nodes on which it does not fit.
@@ -80,9 +80,10 @@ impl Plugin for DynamicResources {
         let Cycle { snapshot, pod } = attempt.cycle;
         let lost = || attempt.diagnosis.rejected().filter(|of| of.plugin == NAME).map(|of| &snapshot.nodes()[of.at]);
         let release = match PodClaims::new(&snapshot.devices, pod) {
-            Ok(needs) => {
-                let mut ties = needs.allocated.iter().filter(|claim| lost().any(|node| !claim.reaches(node)));
-                ties.find_map(|claim| claim.release(pod)).or_else(|| lost().next().and(needs.release_extended()))
+            Ok(claims) => {
+                let mut blocking =
+                    claims.allocated.iter().filter(|claim| lost().any(|node| !claim.is_available_on(node)));
+                blocking.find_map(|claim| claim.release(pod)).or_else(|| lost().next().and(claims.release_extended()))
             }
             Err(_) => release_deleted(&snapshot.devices, pod),
         };
@@ -109,7 +110,7 @@ impl Plugin for DynamicResources {
 
 impl Filter for PodClaims<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        self.on(node, |all| are_met(all, node, &self.error)).flatten().map_err(Rejection::unresolvable)
+        self.for_node(node, |all| check_claims(all, node, &self.error)).flatten().map_err(Rejection::unresolvable)
     }
 
     fn error(&self) -> Option<&str> {
@@ -117,14 +118,14 @@ impl Filter for PodClaims<'_> {
     }
 }
 
-fn are_met(needs: &PodClaims<'_>, node: &NodeInfo, first_error: &OnceLock<String>) -> Result<(), String> {
-    if !needs.allocated.iter().all(|claim| claim.reaches(node)) {
+fn check_claims(claims: &PodClaims<'_>, node: &NodeInfo, first_error: &OnceLock<String>) -> Result<(), String> {
+    if !claims.allocated.iter().all(|claim| claim.is_available_on(node)) {
         return Err("resourceclaim not available on the node".into());
     }
-    let found = allocate(needs, node);
+    let found = allocate(claims, node);
     // The step limit excludes only this node. Unlike upstream's timeout, it would be reached again on every retry.
     if let Err(error) = &found
-        && error != GIVEN_UP
+        && error != LIMIT_ERROR
     {
         first_error.get_or_init(|| error.clone());
     }

@@ -11,7 +11,7 @@ const MIB: i64 = 1024 * 1024;
 const MIN_THRESHOLD: i64 = 23 * MIB;
 const MAX_CONTAINER_THRESHOLD: i64 = 1000 * MIB;
 
-struct Images<'a> {
+struct ImageScorer<'a> {
     /// The pod's images that are on any node, each with the fraction of nodes that have it.
     spread: Vec<(&'a str, f64)>,
     max: i64,
@@ -22,11 +22,11 @@ impl Plugin for ImageLocality {
         let (images, snapshot) = (&cycle.pod.images, cycle.snapshot);
         let share = |image| snapshot.nodes_with_image(image) as f64 / snapshot.nodes().len() as f64;
         let spread = images.iter().map(|image| (&**image, share(image))).filter(|(_, share)| *share > 0.0).collect();
-        Some(Box::new(Images { spread, max: MAX_CONTAINER_THRESHOLD * images.len().max(1) as i64 }))
+        Some(Box::new(ImageScorer { spread, max: MAX_CONTAINER_THRESHOLD * images.len().max(1) as i64 }))
     }
 }
 
-impl Score for Images<'_> {
+impl Score for ImageScorer<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
         if self.spread.is_empty() {
             return 0;

@@ -44,10 +44,10 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 impl AffinityTerm {
     /// Whether the term selects `pod`.
     fn covers(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
-        self.selector.matches(&pod.labels) && self.reaches(&pod.namespace, snapshot)
+        self.selector.matches(&pod.labels) && self.selects_namespace(&pod.namespace, snapshot)
     }
 
-    fn reaches(&self, namespace: &str, snapshot: &Snapshot) -> bool {
+    fn selects_namespace(&self, namespace: &str, snapshot: &Snapshot) -> bool {
         let unlabelled = Labels::default();
         self.namespaces.iter().any(|n| **n == *namespace)
             || self.namespace_selector.matches(snapshot.namespaces().get(namespace).unwrap_or(&unlabelled))
@@ -57,32 +57,32 @@ impl AffinityTerm {
 /// The filter's counts of matching pods. They stay exact while pods are added and removed in a simulation.
 struct AffinityCounts<'a> {
     cycle: Cycle<'a>,
-    near: &'a [AffinityTerm],
-    far: &'a [AffinityTerm],
+    affinity_terms: &'a [AffinityTerm],
+    anti_terms: &'a [AffinityTerm],
     /// Pods that match *all* of the pod's affinity terms, by the domains of each term.
-    wanted: TopologySums,
+    affinity: TopologySums,
     /// Pods that match a term of the pod's anti-affinity.
-    unwanted: TopologySums,
+    anti_affinity: TopologySums,
     /// Pods whose own anti-affinity is against this pod.
     existing_anti_affinity: TopologySums,
 }
 
-/// The `wanted`, `unwanted` and `existing_anti_affinity` counts.
+/// The `affinity`, `anti_affinity` and `existing_anti_affinity` counts.
 type Counts = [TopologySums; 3];
 
 impl<'a> AffinityCounts<'a> {
-    fn with(cycle: Cycle<'a>, [wanted, unwanted, existing_anti_affinity]: Counts) -> Self {
+    fn from_counts(cycle: Cycle<'a>, [affinity, anti_affinity, existing_anti_affinity]: Counts) -> Self {
         let own = cycle.pod.pod_affinity.as_deref();
-        let near = own.map(|a| &*a.required).unwrap_or_default();
-        let far = own.map(|a| &*a.anti_required).unwrap_or_default();
-        AffinityCounts { cycle, near, far, wanted, unwanted, existing_anti_affinity }
+        let affinity_terms = own.map(|a| &*a.required).unwrap_or_default();
+        let anti_terms = own.map(|a| &*a.anti_required).unwrap_or_default();
+        AffinityCounts { cycle, affinity_terms, anti_terms, affinity, anti_affinity, existing_anti_affinity }
     }
 
     fn new(cycle: Cycle<'a>) -> Self {
-        let mut counts = Self::with(cycle, Counts::default());
-        let asks_nothing = counts.near.is_empty() && counts.far.is_empty();
-        for node in cycle.snapshot.among(asks_nothing.then(|| cycle.snapshot.pod_index().with_affinity())) {
-            if asks_nothing {
+        let mut counts = Self::from_counts(cycle, Counts::default());
+        let has_no_terms = counts.affinity_terms.is_empty() && counts.anti_terms.is_empty();
+        for node in cycle.snapshot.nodes_in(has_no_terms.then(|| cycle.snapshot.pod_index().with_affinity())) {
+            if has_no_terms {
                 node.anti_affinity_pods.iter().for_each(|p| counts.count_existing_anti_affinity(p, node, 1));
             } else {
                 node.pods.iter().for_each(|p| counts.count(p, node, 1));
@@ -93,11 +93,11 @@ impl<'a> AffinityCounts<'a> {
 
     fn count(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
         let snapshot = self.cycle.snapshot;
-        if !self.near.is_empty() && self.near.iter().all(|term| term.covers(other, snapshot)) {
-            self.near.iter().for_each(|term| self.wanted.add(&term.topology_key, &node.labels, delta));
+        if !self.affinity_terms.is_empty() && self.affinity_terms.iter().all(|term| term.covers(other, snapshot)) {
+            self.affinity_terms.iter().for_each(|term| self.affinity.add(&term.topology_key, &node.labels, delta));
         }
-        for term in self.far.iter().filter(|term| term.covers(other, snapshot)) {
-            self.unwanted.add(&term.topology_key, &node.labels, delta);
+        for term in self.anti_terms.iter().filter(|term| term.covers(other, snapshot)) {
+            self.anti_affinity.add(&term.topology_key, &node.labels, delta);
         }
         self.count_existing_anti_affinity(other, node, delta);
     }
@@ -111,26 +111,26 @@ impl<'a> AffinityCounts<'a> {
     }
 
     fn can_skip(&self) -> bool {
-        self.near.is_empty() && self.far.is_empty() && self.existing_anti_affinity.is_empty()
+        self.affinity_terms.is_empty() && self.anti_terms.is_empty() && self.existing_anti_affinity.is_empty()
     }
 
     /// Whether the required affinity is satisfied. If no pod matches yet but the pod matches its own terms, any node
     /// with the topology keys will do. Otherwise the first pod of such a group could never be scheduled.
-    fn affinity_holds(&self, node: &NodeInfo) -> bool {
-        let labelled = self.near.iter().all(|term| node.labels.contains(&term.topology_key));
-        let met = self.near.iter().all(|term| self.wanted.get(&term.topology_key, &node.labels) > 0);
+    fn satisfies_affinity(&self, node: &NodeInfo) -> bool {
+        let labelled = self.affinity_terms.iter().all(|term| node.labels.contains(&term.topology_key));
+        let met = self.affinity_terms.iter().all(|term| self.affinity.get(&term.topology_key, &node.labels) > 0);
         let Cycle { snapshot, pod } = self.cycle;
-        let first = || self.wanted.is_empty() && self.near.iter().all(|term| term.covers(pod, snapshot));
+        let first = || self.affinity.is_empty() && self.affinity_terms.iter().all(|term| term.covers(pod, snapshot));
         labelled && (met || first())
     }
 }
 
 impl Filter for AffinityCounts<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if !self.affinity_holds(node) {
+        if !self.satisfies_affinity(node) {
             return Err(Rejection::unresolvable("node(s) didn't match pod affinity rules"));
         }
-        if self.unwanted.any(&node.labels) {
+        if self.anti_affinity.any(&node.labels) {
             return Err(Rejection::unschedulable("node(s) didn't match pod anti-affinity rules"));
         }
         if self.existing_anti_affinity.any(&node.labels) {
@@ -147,8 +147,8 @@ impl Filter for AffinityCounts<'_> {
         self.count(pod, node, -1);
     }
 
-    fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
-        Some(Box::new([self.wanted, self.unwanted, self.existing_anti_affinity]))
+    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+        Some(Box::new([self.affinity, self.anti_affinity, self.existing_anti_affinity]))
     }
 }
 
@@ -160,11 +160,11 @@ impl Plugin for InterPodAffinity {
         if affinity_counts.can_skip() { PreFilter::Skip } else { PreFilter::Check(Box::new(affinity_counts)) }
     }
 
-    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: CachedCounts<'a>) -> PreFilter<'a> {
-        let Ok(counts) = kept.sums.downcast::<Counts>() else { return self.pre_filter(cycle) };
-        let mut affinity_counts = AffinityCounts::with(cycle, *counts);
-        for moved in kept.moves {
-            affinity_counts.count(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
+    fn pre_filter_cached<'a>(&'a self, cycle: Cycle<'a>, cached: CachedCounts<'a>) -> PreFilter<'a> {
+        let Ok(counts) = cached.sums.downcast::<Counts>() else { return self.pre_filter(cycle) };
+        let mut affinity_counts = AffinityCounts::from_counts(cycle, *counts);
+        for change in cached.pod_changes {
+            affinity_counts.count(&change.pod, &cycle.snapshot.nodes()[change.at], change.delta());
         }
         if affinity_counts.can_skip() { PreFilter::Skip } else { PreFilter::Check(Box::new(affinity_counts)) }
     }
@@ -176,22 +176,22 @@ impl Plugin for InterPodAffinity {
             return None;
         }
         let mut sums = TopologySums::default();
-        for node in cycle.snapshot.among((!prefers).then(|| cycle.snapshot.pod_index().with_affinity())) {
+        for node in cycle.snapshot.nodes_in((!prefers).then(|| cycle.snapshot.pod_index().with_affinity())) {
             let others = if prefers { &node.pods } else { &node.affinity_pods };
-            others.iter().for_each(|other| self.weigh(cycle, other, node, 1, &mut sums));
+            others.iter().for_each(|other| self.add_scores(cycle, other, node, 1, &mut sums));
         }
         if sums.is_empty() { None } else { Some(Box::new(AffinityScores(sums))) }
     }
 
-    fn pre_score_again<'a>(
+    fn pre_score_cached<'a>(
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        kept: CachedCounts<'a>,
+        cached: CachedCounts<'a>,
     ) -> Option<Box<dyn Score + 'a>> {
-        let Ok(mut sums) = kept.sums.downcast::<TopologySums>() else { return self.pre_score(cycle, feasible) };
-        for moved in kept.moves {
-            self.weigh(cycle, &moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta(), &mut sums);
+        let Ok(mut sums) = cached.sums.downcast::<TopologySums>() else { return self.pre_score(cycle, feasible) };
+        for change in cached.pod_changes {
+            self.add_scores(cycle, &change.pod, &cycle.snapshot.nodes()[change.at], change.delta(), &mut sums);
         }
         if sums.is_empty() { None } else { Some(Box::new(AffinityScores(*sums))) }
     }
@@ -199,10 +199,10 @@ impl Plugin for InterPodAffinity {
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let own = pod.pod_affinity.as_deref();
         let concerns = |other: &PodInfo| {
-            let near = own.is_some_and(|a| a.required.iter().any(|t| t.selector.matches(&other.labels)));
-            let far = own.is_some_and(|a| a.anti_required.iter().any(|t| t.selector.matches(&other.labels)));
+            let affinity_terms = own.is_some_and(|a| a.required.iter().any(|t| t.selector.matches(&other.labels)));
+            let anti_terms = own.is_some_and(|a| a.anti_required.iter().any(|t| t.selector.matches(&other.labels)));
             let theirs = other.pod_affinity.iter().flat_map(|a| &a.anti_required);
-            near || far || theirs.into_iter().any(|t| t.selector.matches(&pod.labels))
+            affinity_terms || anti_terms || theirs.into_iter().any(|t| t.selector.matches(&pod.labels))
         };
         match event {
             Event::AssignedPodAdded(other) | Event::AssignedPodDeleted(other) => concerns(other),
@@ -215,7 +215,7 @@ impl Plugin for InterPodAffinity {
 
 impl InterPodAffinity {
     /// Adds the score that `other`, on `node`, contributes to its domains. A `delta` of -1 subtracts it.
-    fn weigh(&self, cycle: Cycle<'_>, other: &PodInfo, node: &NodeInfo, delta: i64, sums: &mut TopologySums) {
+    fn add_scores(&self, cycle: Cycle<'_>, other: &PodInfo, node: &NodeInfo, delta: i64, sums: &mut TopologySums) {
         let Cycle { snapshot, pod } = cycle;
         let mut apply = |terms: &[(i64, AffinityTerm)], about: &PodInfo, sign: i64| {
             for (weight, term) in terms.iter().filter(|(_, term)| term.covers(about, snapshot)) {
@@ -241,7 +241,7 @@ impl Score for AffinityScores {
         self.0.total(&node.labels)
     }
 
-    fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new(self.0))
     }
 
@@ -276,11 +276,11 @@ mod tests {
         pod(name, json!({"metadata": {"labels": {"app": app}}, "spec": {"affinity": affinity}}))
     }
 
-    fn near(terms: Value) -> Value {
+    fn affinity_terms(terms: Value) -> Value {
         json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}})
     }
 
-    fn far(terms: Value) -> Value {
+    fn anti_terms(terms: Value) -> Value {
         json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}})
     }
 
@@ -296,23 +296,23 @@ mod tests {
     #[test]
     fn required_affinity() {
         let snapshot = zones(vec![("a1", with("db", "db", json!({})))]);
-        check(&snapshot, &with("p", "web", near(json!([term("db")]))), [None, None, NEAR, NEAR]);
-        check(&snapshot, &with("p", "web", near(json!([term("none")]))), [NEAR; 4]);
+        check(&snapshot, &with("p", "web", affinity_terms(json!([term("db")]))), [None, None, NEAR, NEAR]);
+        check(&snapshot, &with("p", "web", affinity_terms(json!([term("none")]))), [NEAR; 4]);
         // The first of its kind may start anywhere the topology key exists.
-        check(&snapshot, &with("p", "web", near(json!([term("web")]))), [None, None, None, NEAR]);
-        check(&snapshot, &with("p", "web", near(json!([term("db"), term("web")]))), [NEAR; 4]);
+        check(&snapshot, &with("p", "web", affinity_terms(json!([term("web")]))), [None, None, None, NEAR]);
+        check(&snapshot, &with("p", "web", affinity_terms(json!([term("db"), term("web")]))), [NEAR; 4]);
     }
 
     #[test]
     fn required_anti_affinity() {
         let snapshot = zones(vec![("b1", with("db", "db", json!({})))]);
-        check(&snapshot, &with("p", "web", far(json!([term("db")]))), [None, None, FAR, None]);
-        check(&snapshot, &with("p", "web", far(json!([term("web")]))), [None; 4]);
+        check(&snapshot, &with("p", "web", anti_terms(json!([term("db")]))), [None, None, FAR, None]);
+        check(&snapshot, &with("p", "web", anti_terms(json!([term("web")]))), [None; 4]);
     }
 
     #[test]
     fn existing_pods_keep_others_away() {
-        let snapshot = zones(vec![("a2", with("shy", "shy", far(json!([term("web")]))))]);
+        let snapshot = zones(vec![("a2", with("shy", "shy", anti_terms(json!([term("web")]))))]);
         check(&snapshot, &with("p", "web", json!({})), [HOSTILE, HOSTILE, None, None]);
         check(&snapshot, &with("p", "db", json!({})), [None; 4]);
     }
@@ -328,7 +328,7 @@ mod tests {
             for (key, value) in namespaces.as_object().expect("an object") {
                 term[key] = value.clone();
             }
-            with("p", "web", near(json!([term])))
+            with("p", "web", affinity_terms(json!([term])))
         };
         check(&snapshot, &pod(json!({})), [NEAR; 4]);
         check(&snapshot, &pod(json!({"namespaces": ["prod"]})), [None, None, NEAR, NEAR]);
@@ -339,35 +339,40 @@ mod tests {
     }
 
     #[test]
-    fn supposing_is_undone_exactly() {
-        let db = with("db", "db", near(json!([term("web")])));
-        let snapshot = zones(vec![("a1", db.clone()), ("b1", with("db2", "db", far(json!([term("web")]))))]);
+    fn simulated_pod_changes_are_undone_exactly() {
+        let db = with("db", "db", affinity_terms(json!([term("web")])));
+        let snapshot = zones(vec![("a1", db.clone()), ("b1", with("db2", "db", anti_terms(json!([term("web")]))))]);
         let pod = with(
             "p",
             "web",
             json!({
-                "podAffinity": near(json!([term("db")]))["podAffinity"],
-                "podAntiAffinity": far(json!([term("cache")]))["podAntiAffinity"],
+                "podAffinity": affinity_terms(json!([term("db")]))["podAffinity"],
+                "podAntiAffinity": anti_terms(json!([term("cache")]))["podAntiAffinity"],
             }),
         );
         let mut affinity_counts = AffinityCounts::new(Cycle { snapshot: &snapshot, pod: &pod });
         let before = (
-            affinity_counts.wanted.clone(),
-            affinity_counts.unwanted.clone(),
+            affinity_counts.affinity.clone(),
+            affinity_counts.anti_affinity.clone(),
             affinity_counts.existing_anti_affinity.clone(),
         );
         let node = snapshot.nodes()[0].clone();
         affinity_counts.remove_pod(&db, &node);
-        assert_ne!(affinity_counts.wanted, before.0);
+        assert_ne!(affinity_counts.affinity, before.0);
         affinity_counts.add_pod(&db, &node);
-        assert_eq!((affinity_counts.wanted, affinity_counts.unwanted, affinity_counts.existing_anti_affinity), before);
+        assert_eq!(
+            (affinity_counts.affinity, affinity_counts.anti_affinity, affinity_counts.existing_anti_affinity),
+            before
+        );
     }
 
     #[test]
     fn score() {
         let preferred = |kind: &str, weight: i32, app: &str| json!({kind: {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": weight, "podAffinityTerm": term(app)}]}});
-        let snapshot =
-            zones(vec![("a1", with("db", "db", json!({}))), ("b1", with("fan", "fan", near(json!([term("web")]))))]);
+        let snapshot = zones(vec![
+            ("a1", with("db", "db", json!({}))),
+            ("b1", with("fan", "fan", affinity_terms(json!([term("web")])))),
+        ]);
         let check = |affinity: Value, expected: Option<[i64; 4]>| {
             let got = scores("InterPodAffinity", json!(null), &snapshot, &with("p", "web", affinity.clone()));
             assert_eq!(got, expected.map(Vec::from), "{affinity}");

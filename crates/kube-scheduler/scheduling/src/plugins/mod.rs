@@ -1,4 +1,4 @@
-//! The table of plugins. Adding one is a file here and a row below.
+//! The table of built-in plugins. Each has a file in this directory and a row in [`TABLE`].
 
 pub mod default_binder;
 pub mod default_preemption;
@@ -90,7 +90,7 @@ pub fn build(name: &str, args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     (row.build)(args)
 }
 
-/// Parses `pluginConfig[].args`; no arguments are the defaults. The envelope (`apiVersion`, `kind`) is dropped.
+/// Parses `pluginConfig[].args`, ignoring `apiVersion` and `kind`. Without arguments, returns the defaults.
 fn parse<T: DeserializeOwned + Default>(args: &Value) -> Result<T, ArgsError> {
     let Value::Object(fields) = args else { return Ok(T::default()) };
     let fields = fields.iter().filter(|(key, _)| *key != "apiVersion" && *key != "kind");

@@ -52,22 +52,22 @@ fn is_valid(requirement: &core::NodeSelectorRequirement) -> bool {
     }
 }
 
-struct Required<'a> {
+struct RequiredAffinity<'a> {
     added: &'a Affinity,
     pod: &'a PodInfo,
 }
 
-struct Preferred<'a>(Vec<&'a (i64, NodeTerm)>);
+struct PreferredAffinity<'a>(Vec<&'a (i64, NodeTerm)>);
 
 impl Plugin for NodeAffinity {
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let own = cycle.pod.node_affinity.as_deref();
-        let asks = own.is_some_and(|a| a.required.is_some() || !a.selector.is_everything());
-        if !asks && self.added.required.is_none() {
+        let has_requirements = own.is_some_and(|a| a.required.is_some() || !a.selector.is_everything());
+        if !has_requirements && self.added.required.is_none() {
             return PreFilter::Skip;
         }
-        let filter = Box::new(Required { added: &self.added, pod: cycle.pod });
-        match own.and_then(|a| a.required.as_deref()).and_then(named) {
+        let filter = Box::new(RequiredAffinity { added: &self.added, pod: cycle.pod });
+        match own.and_then(|a| a.required.as_deref()).and_then(allowed_node_names) {
             None => PreFilter::Check(filter),
             Some(names) if names.is_empty() => {
                 PreFilter::Reject(Rejection::unresolvable("pod affinity terms conflict"))
@@ -79,7 +79,7 @@ impl Plugin for NodeAffinity {
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
         let own = cycle.pod.node_affinity.iter().flat_map(|a| &a.preferred);
         let terms: Vec<_> = self.added.preferred.iter().chain(own).collect();
-        if terms.is_empty() { None } else { Some(Box::new(Preferred(terms))) }
+        if terms.is_empty() { None } else { Some(Box::new(PreferredAffinity(terms))) }
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -88,7 +88,7 @@ impl Plugin for NodeAffinity {
 }
 
 /// Returns the node names that the terms allow, or `None` if any term is not restricted by name.
-fn named(terms: &[NodeTerm]) -> Option<BTreeSet<&str>> {
+fn allowed_node_names(terms: &[NodeTerm]) -> Option<BTreeSet<&str>> {
     if terms.is_empty() {
         return None;
     }
@@ -96,7 +96,7 @@ fn named(terms: &[NodeTerm]) -> Option<BTreeSet<&str>> {
     names.map(|names| names.into_iter().flatten().collect())
 }
 
-impl Filter for Required<'_> {
+impl Filter for RequiredAffinity<'_> {
     fn is_local(&self) -> bool {
         true
     }
@@ -112,7 +112,7 @@ impl Filter for Required<'_> {
     }
 }
 
-impl Score for Preferred<'_> {
+impl Score for PreferredAffinity<'_> {
     fn is_local(&self) -> bool {
         true
     }

@@ -8,12 +8,12 @@ use crate::rejection::Rejection;
 
 pub struct NodeDeclaredFeatures;
 
-struct Needed<'a>(&'a [Box<str>]);
+struct RequiredFeatures<'a>(&'a [Box<str>]);
 
 impl Plugin for NodeDeclaredFeatures {
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         let features = &cycle.pod.features;
-        if features.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Needed(features))) }
+        if features.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(RequiredFeatures(features))) }
     }
 
     fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
@@ -21,7 +21,7 @@ impl Plugin for NodeDeclaredFeatures {
     }
 }
 
-impl Filter for Needed<'_> {
+impl Filter for RequiredFeatures<'_> {
     fn is_local(&self) -> bool {
         true
     }
@@ -42,7 +42,7 @@ mod tests {
     use crate::testing::{node, pod};
 
     #[test]
-    fn only_a_kubelet_that_says_so_restarts_all_containers() {
+    fn restart_all_containers_needs_the_declared_feature() {
         let able = json!({"status": {"declaredFeatures": ["RestartAllContainersOnContainerExits"]}});
         let snapshot = cluster([node("old", json!({})), node("new", able)], []);
         let fits = |action: &str| {

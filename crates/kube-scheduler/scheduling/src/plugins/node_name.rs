@@ -1,4 +1,4 @@
-//! NodeName: a pod that names its node goes nowhere else.
+//! NodeName: a pod with `spec.nodeName` fits only that node.
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter};
@@ -8,14 +8,14 @@ use crate::rejection::Rejection;
 
 pub struct NodeName;
 
-struct Named<'a>(&'a str);
+struct NodeNameFilter<'a>(&'a str);
 
 impl Plugin for NodeName {
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         if cycle.pod.node_name.is_empty() {
             return PreFilter::Skip;
         }
-        PreFilter::Check(Box::new(Named(&cycle.pod.node_name)))
+        PreFilter::Check(Box::new(NodeNameFilter(&cycle.pod.node_name)))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -23,7 +23,7 @@ impl Plugin for NodeName {
     }
 }
 
-impl Filter for Named<'_> {
+impl Filter for NodeNameFilter<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if *node.name == *self.0 {
             return Ok(());

@@ -9,10 +9,10 @@ use crate::rejection::Rejection;
 
 pub struct NodePorts;
 
-struct Wanted<'a>(&'a [HostPort]);
+struct RequestedPorts<'a>(&'a [HostPort]);
 
-fn clash(wanted: &[HostPort], taken: &[HostPort]) -> bool {
-    taken.iter().any(|t| wanted.iter().any(|w| w.clashes(t)))
+fn has_conflict(wanted: &[HostPort], taken: &[HostPort]) -> bool {
+    taken.iter().any(|t| wanted.iter().any(|w| w.conflicts_with(t)))
 }
 
 impl Plugin for NodePorts {
@@ -20,22 +20,22 @@ impl Plugin for NodePorts {
         if cycle.pod.host_ports.is_empty() {
             return PreFilter::Skip;
         }
-        PreFilter::Check(Box::new(Wanted(&cycle.pod.host_ports)))
+        PreFilter::Check(Box::new(RequestedPorts(&cycle.pod.host_ports)))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
-        let freed = event.freed().is_some_and(|gone| clash(&pod.host_ports, &gone.host_ports));
+        let freed = event.deleted_pod().is_some_and(|gone| has_conflict(&pod.host_ports, &gone.host_ports));
         freed || matches!(event, Event::NodeAdded(_))
     }
 }
 
-impl Filter for Wanted<'_> {
+impl Filter for RequestedPorts<'_> {
     fn is_local(&self) -> bool {
         true
     }
 
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if node.pods.iter().any(|p| clash(self.0, &p.host_ports)) {
+        if node.pods.iter().any(|p| has_conflict(self.0, &p.host_ports)) {
             return Err(Rejection::unschedulable("node(s) didn't have free ports for the requested pod ports"));
         }
         Ok(())

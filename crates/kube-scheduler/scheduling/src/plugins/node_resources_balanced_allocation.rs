@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::resource_scoring::{ResourceSpec, Usage, asks_for_nothing, default_resources, or_default, usages};
+use super::resource_scoring::{ResourceSpec, Usage, default_resources, has_no_requests, or_default, usages};
 use super::{ArgsError, parse};
 use crate::framework::{Cycle, MAX_NODE_SCORE, Plugin, Score};
 use crate::node::NodeInfo;
@@ -32,7 +32,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     Ok(Box::new(plugin))
 }
 
-struct Balance<'a> {
+struct BalanceScorer<'a> {
     pod: &'a PodInfo,
     resources: &'a [ResourceSpec],
 }
@@ -40,14 +40,14 @@ struct Balance<'a> {
 impl Plugin for NodeResourcesBalancedAllocation {
     /// Skips pods without requests, because scoring them by balance would put them all on one node.
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        if asks_for_nothing(cycle.pod, &self.resources) {
+        if has_no_requests(cycle.pod, &self.resources) {
             return None;
         }
-        Some(Box::new(Balance { pod: cycle.pod, resources: &self.resources }))
+        Some(Box::new(BalanceScorer { pod: cycle.pod, resources: &self.resources }))
     }
 }
 
-impl Score for Balance<'_> {
+impl Score for BalanceScorer<'_> {
     fn is_local(&self) -> bool {
         true
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_goes_where_it_evens_things_out() {
+    fn the_node_with_the_best_resource_balance_wins() {
         let snapshot = cluster([node("empty", json!({})), node("busy", json!({}))], [("busy", sized("x", 4000, 0))]);
         let pod = pod("p", json!({"spec": {"containers": [{"resources": {"requests": {"memory": "4Gi"}}}]}}));
         assert_eq!(scores("NodeResourcesBalancedAllocation", json!(null), &snapshot, &pod), Some(vec![62, 87]));

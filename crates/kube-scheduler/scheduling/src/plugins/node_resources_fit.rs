@@ -1,4 +1,5 @@
-//! NodeResourcesFit: a node must have what the pod requests; by default the emptier node is better.
+//! NodeResourcesFit: filters for nodes with enough free resources for the pod's requests. By default, the least
+//! allocated node scores highest.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -51,7 +52,7 @@ struct Shape {
     shape: Vec<ShapePoint>,
 }
 
-/// Utilization in percent, score from 0 to 10.
+/// A point of the scoring function: the utilization in percent, and its score from 0 to 10.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ShapePoint {
@@ -95,11 +96,11 @@ pub(super) fn validate_shape(field: &str, shape: &[ShapePoint]) -> Result<(), Ar
     Ok(())
 }
 
-struct Fit<'a> {
+struct FitFilter<'a> {
     pod: &'a PodInfo,
     args: &'a Args,
     /// The pod's extended resources that a DeviceClass provides on nodes that have none allocatable.
-    served: Vec<&'a str>,
+    dra_resources: Vec<&'a str>,
 }
 
 struct FitScore<'a> {
@@ -109,8 +110,8 @@ struct FitScore<'a> {
 
 impl Plugin for NodeResourcesFit {
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        let served = scalars(cycle.pod).filter(|name| cycle.snapshot.devices.class_of(name).is_some()).collect();
-        PreFilter::Check(Box::new(Fit { pod: cycle.pod, args: &self.args, served }))
+        let dra_resources = scalars(cycle.pod).filter(|name| cycle.snapshot.devices.class_of(name).is_some()).collect();
+        PreFilter::Check(Box::new(FitFilter { pod: cycle.pod, args: &self.args, dra_resources }))
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
@@ -118,21 +119,21 @@ impl Plugin for NodeResourcesFit {
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
-        let could_hold = |node: &NodeInfo| {
-            let served = scalars(pod).filter(|name| name.contains('/')).collect();
-            let fit = Fit { pod, args: &self.args, served };
+        let could_fit = |node: &NodeInfo| {
+            let dra_resources = scalars(pod).filter(|name| name.contains('/')).collect();
+            let fit = FitFilter { pod, args: &self.args, dra_resources };
             fit.insufficient(&node.allocatable, &Resources::default()).is_empty() && node.allowed_pods > 0
         };
         match event {
             Event::AssignedPodDeleted(_) => true,
             Event::DevicesChanged => !pod.extended.is_empty(),
             Event::AssignedPodUpdated { old, new } => old.requests.exact != new.requests.exact,
-            _ => event.node_changed(|n| (&n.allocatable, n.allowed_pods)) && event.node().is_some_and(could_hold),
+            _ => event.node_changed(|n| (&n.allocatable, n.allowed_pods)) && event.node().is_some_and(could_fit),
         }
     }
 }
 
-impl Filter for Fit<'_> {
+impl Filter for FitFilter<'_> {
     fn is_local(&self) -> bool {
         true
     }
@@ -150,12 +151,12 @@ impl Filter for Fit<'_> {
     }
 }
 
-impl Fit<'_> {
+impl FitFilter<'_> {
     /// Returns a message for each insufficient resource, and whether preemption could free enough of it.
     fn insufficient(&self, allocatable: &Resources, used: &Resources) -> Vec<(String, bool)> {
         let wanted = &self.pod.requests.exact;
-        let is_claimed = |name: &&str| self.served.contains(name) && allocatable.get(name) == 0;
-        let extended = scalars(self.pod).filter(|name| !ignored(self.args, name) && !is_claimed(name));
+        let is_claimed = |name: &&str| self.dra_resources.contains(name) && allocatable.get(name) == 0;
+        let extended = scalars(self.pod).filter(|name| !is_ignored(self.args, name) && !is_claimed(name));
         let lacks = |name: &&str| wanted.get(name) > allocatable.get(name).saturating_sub(used.get(name)).max(0);
         let all = [CPU, MEMORY, EPHEMERAL_STORAGE].into_iter().chain(extended);
         all.filter(lacks)
@@ -168,7 +169,7 @@ fn scalars(pod: &PodInfo) -> impl Iterator<Item = &str> {
     pod.requests.exact.scalars.keys().map(|name| &**name)
 }
 
-fn ignored(args: &Args, name: &str) -> bool {
+fn is_ignored(args: &Args, name: &str) -> bool {
     let group = name.split_once('/').map(|(group, _)| group);
     args.ignored_resources.iter().any(|r| r == name)
         || args.ignored_resource_groups.iter().any(|g| Some(g.as_str()) == group)
@@ -183,7 +184,7 @@ impl Score for FitScore<'_> {
         let strategy = &self.plugin.args.scoring_strategy;
         let (mut sum, mut weights) = (0, 0);
         for usage in usages(&strategy.resources, node, &node.assumed, &self.pod.requests.assumed) {
-            let rate = self.plugin.rate(strategy.kind, &usage);
+            let rate = self.plugin.score_resource(strategy.kind, &usage);
             sum += rate * usage.weight;
             // With RequestedToCapacityRatio, a resource that scores zero is left out of the weighted mean.
             weights += if rate == 0 && strategy.kind == Strategy::RequestedToCapacityRatio { 0 } else { usage.weight };
@@ -197,7 +198,7 @@ impl Score for FitScore<'_> {
 }
 
 impl NodeResourcesFit {
-    fn rate(&self, strategy: Strategy, usage: &Usage) -> i64 {
+    fn score_resource(&self, strategy: Strategy, usage: &Usage) -> i64 {
         let Usage { requested, allocatable, .. } = *usage;
         let percent = |part: i64| (i128::from(part) * i128::from(MAX_NODE_SCORE) / i128::from(allocatable)) as i64;
         let over = requested > allocatable;

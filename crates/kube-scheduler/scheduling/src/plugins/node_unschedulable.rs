@@ -1,4 +1,4 @@
-//! NodeUnschedulable: a cordoned node takes only pods that tolerate the cordon.
+//! NodeUnschedulable: a cordoned node accepts only pods that tolerate `node.kubernetes.io/unschedulable`.
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter};

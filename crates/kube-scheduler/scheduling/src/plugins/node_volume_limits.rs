@@ -1,4 +1,4 @@
-//! NodeVolumeLimits: a CSI driver attaches no more volumes to a node than the node's CSINode says.
+//! NodeVolumeLimits: rejects nodes where a pod's volumes would exceed a CSI driver's attach limit in the CSINode.
 //!
 //! A driver with `preventPodSchedulingIfMissing` must also be listed in the CSINode.
 
@@ -17,31 +17,31 @@ use crate::storage::{Csi, Storage};
 pub struct NodeVolumeLimits;
 
 /// Volume handles by driver. A volume that is used twice is attached once.
-type Attached<'a> = BTreeMap<&'a str, BTreeSet<String>>;
+type HandlesByDriver<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 
-struct Limits<'a> {
+struct VolumeLimitFilter<'a> {
     storage: &'a Storage,
     csi: &'a Csi,
-    wanted: Attached<'a>,
+    wanted: HandlesByDriver<'a>,
 }
 
 /// Returns the driver and handle of a PVC's volume, or a placeholder handle if it is unbound.
-fn volume_of<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'a str, String)> {
+fn pvc_handle<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'a str, String)> {
     let claim = storage.claim(pod, name)?;
     if is_bound(claim) {
-        return source(storage, volume_name(claim));
+        return pv_handle(storage, volume_name(claim));
     }
     let class = storage.classes.get(class_of(claim))?;
     Some((migration::driver(&class.provisioner), format!("{}/{name}", pod.namespace)))
 }
 
-fn source<'a>(storage: &'a Storage, volume: &str) -> Option<(&'a str, String)> {
+fn pv_handle<'a>(storage: &'a Storage, volume: &str) -> Option<(&'a str, String)> {
     migration::persistent(storage.volumes.get(volume)?)
 }
 
-fn collect<'a>(storage: &'a Storage, pod: &'a PodInfo, into: &mut Attached<'a>) {
+fn add_handles<'a>(storage: &'a Storage, pod: &'a PodInfo, into: &mut HandlesByDriver<'a>) {
     let own = pod.migrated.iter().map(|(driver, handle)| (&**driver, handle.to_string()));
-    for (driver, handle) in pod.claims.iter().filter_map(|name| volume_of(storage, pod, name)).chain(own) {
+    for (driver, handle) in pod.claims.iter().filter_map(|name| pvc_handle(storage, pod, name)).chain(own) {
         into.entry(driver).or_default().insert(handle);
     }
 }
@@ -52,35 +52,35 @@ impl Plugin for NodeVolumeLimits {
         if storage.limits.is_empty() && csi.required.is_empty() {
             return PreFilter::Skip;
         }
-        let mut limits = Limits { storage, csi, wanted: Attached::new() };
-        collect(storage, cycle.pod, &mut limits.wanted);
+        let mut limits = VolumeLimitFilter { storage, csi, wanted: HandlesByDriver::new() };
+        add_handles(storage, cycle.pod, &mut limits.wanted);
         if limits.wanted.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(limits)) }
     }
 
     fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
-        let freed = event.freed().is_some_and(|gone| !gone.claims.is_empty() || !gone.migrated.is_empty());
+        let freed = event.deleted_pod().is_some_and(|gone| !gone.claims.is_empty() || !gone.migrated.is_empty());
         freed || matches!(event, Event::NodeAdded(_) | Event::ClaimChanged { .. } | Event::VolumesChanged)
     }
 }
 
-impl Filter for Limits<'_> {
+impl Filter for VolumeLimitFilter<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if let Some(driver) = self.wanted.keys().find(|driver| self.csi.is_missing(driver, &node.name)) {
             return Err(Rejection::unschedulable(format!("{driver} CSI driver is not installed on the node")));
         }
         let Some(limits) = self.storage.limits.get(&*node.name) else { return Ok(()) };
-        let mut attached = Attached::new();
-        node.pods.iter().for_each(|pod| collect(self.storage, pod, &mut attached));
-        // A volume takes its slot until it is detached, which may be long after its pod has gone.
-        let lingering = self.storage.attachments.get(&*node.name).into_iter().flat_map(BTreeMap::values);
-        for (driver, handle) in lingering.filter_map(|volume| source(self.storage, volume)) {
+        let mut attached = HandlesByDriver::new();
+        node.pods.iter().for_each(|pod| add_handles(self.storage, pod, &mut attached));
+        // A volume counts against the limit until it is detached, which may be long after its pod was deleted.
+        let attachments = self.storage.attachments.get(&*node.name).into_iter().flat_map(BTreeMap::values);
+        for (driver, handle) in attachments.filter_map(|volume| pv_handle(self.storage, volume)) {
             attached.entry(driver).or_default().insert(handle);
         }
         let none = BTreeSet::new();
         let exceeds = |(driver, wanted): (&&str, &BTreeSet<String>)| {
-            let there = attached.get(driver).unwrap_or(&none);
-            let more = wanted.difference(there).count();
-            more > 0 && limits.get(*driver).is_some_and(|limit| there.len() + more > *limit)
+            let current = attached.get(driver).unwrap_or(&none);
+            let more = wanted.difference(current).count();
+            more > 0 && limits.get(*driver).is_some_and(|limit| current.len() + more > *limit)
         };
         if self.wanted.iter().any(exceeds) {
             return Err(Rejection::unschedulable("node(s) exceed max volume count"));

@@ -1,4 +1,5 @@
-//! PodTopologySpread: keep the pods of a group evenly over domains, as a rule or as a preference.
+//! PodTopologySpread: spreads matching pods evenly across topology domains, as a filter (`DoNotSchedule`) or a score
+//! (`ScheduleAnyway`).
 
 mod filter;
 mod score;
@@ -14,7 +15,7 @@ use crate::event::Event;
 use crate::framework::{Cycle, Plugin, PreFilter, Score};
 use crate::labels::Labels;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
-use crate::pod::{PodInfo, SpreadConstraint, spread};
+use crate::pod::{PodInfo, SpreadConstraint, spread_constraint};
 use crate::result_cache::CachedCounts;
 use crate::selector::Selector;
 use crate::snapshot::Snapshot;
@@ -42,7 +43,7 @@ struct PodTopologySpread {
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let args: Args = parse(args)?;
     if args.defaulting_type == Some(DefaultingType::List) {
-        return listed(&args.default_constraints);
+        return with_default_constraints(&args.default_constraints);
     }
     if !args.default_constraints.is_empty() {
         let text = "defaultConstraints: Invalid value: when .defaultingType is System, must be empty";
@@ -52,8 +53,8 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     Ok(Box::new(PodTopologySpread { defaults, system_defaulted: true }))
 }
 
-fn listed(constraints: &[core::TopologySpreadConstraint]) -> Result<Box<dyn Plugin>, ArgsError> {
-    let constraint = |c: &core::TopologySpreadConstraint| spread(c, &Labels::default());
+fn with_default_constraints(constraints: &[core::TopologySpreadConstraint]) -> Result<Box<dyn Plugin>, ArgsError> {
+    let constraint = |c: &core::TopologySpreadConstraint| spread_constraint(c, &Labels::default());
     let invalid = |c: &core::TopologySpreadConstraint| {
         c.max_skew <= 0
             || c.topology_key.is_empty()
@@ -96,24 +97,24 @@ impl PodTopologySpread {
         }
         defaults.map(|c| SpreadConstraint { selector: selector.clone(), ..c.clone() }).collect()
     }
-    fn spread<'a>(
+    fn scorer<'a>(
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        kept: Option<CachedCounts<'a>>,
+        cached: Option<CachedCounts<'a>>,
     ) -> Option<Box<dyn Score + 'a>> {
         let constraints = self.constraints(cycle, false);
         if constraints.is_empty() {
             return None;
         }
-        let strict = !cycle.pod.spread.is_empty() || !self.system_defaulted;
-        let members = kept.and_then(|kept| score::Members::from_cache(cycle, &constraints, kept));
-        let members = members.unwrap_or_else(|| score::Members::new(cycle, constraints, strict));
-        Some(Box::new(score::Spread::new(cycle, members, feasible)))
+        let requires_all_keys = !cycle.pod.spread.is_empty() || !self.system_defaulted;
+        let members = cached.and_then(|cached| score::DomainCounts::from_cache(cycle, &constraints, cached));
+        let members = members.unwrap_or_else(|| score::DomainCounts::new(cycle, constraints, requires_all_keys));
+        Some(Box::new(score::SpreadScorer::new(cycle, members, feasible)))
     }
 }
 
-/// Selects the pod's peers: through the Services that select it and the controller that owns it.
+/// Builds the selector of the default constraints from the Services that select the pod and the workload that owns it.
 fn default_selector(snapshot: &Snapshot, pod: &PodInfo) -> Selector {
     let from = (pod.namespace.clone(), "".into());
     let services = snapshot.services.range(from..).take_while(|((namespace, _), _)| *namespace == pod.namespace);
@@ -121,7 +122,7 @@ fn default_selector(snapshot: &Snapshot, pod: &PodInfo) -> Selector {
     let merged = Selector::equal_to(selecting.flat_map(|labels| labels.iter()));
     let owner = pod.owner.as_ref();
     match owner.and_then(|owner| snapshot.workloads.get(&(pod.namespace.clone(), owner.clone()))) {
-        Some(own) => merged.both(own),
+        Some(selector) => merged.intersect(selector),
         None => merged,
     }
 }
@@ -133,7 +134,7 @@ fn selects(service: &Labels, labels: &Labels) -> bool {
 
 impl SpreadConstraint {
     /// Whether the node counts for this constraint at all.
-    fn includes(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
+    fn includes_node(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
         (!self.honor_affinity || pod.admits_node(&node.name, &node.labels))
             && (!self.honor_taints || untolerated(&node.taints, &pod.tolerations).is_none())
     }
@@ -161,28 +162,28 @@ impl Plugin for PodTopologySpread {
         if constraints.is_empty() {
             return PreFilter::Skip;
         }
-        PreFilter::Check(Box::new(filter::Domains::new(cycle, constraints)))
+        PreFilter::Check(Box::new(filter::SpreadFilter::new(cycle, constraints)))
     }
 
-    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: CachedCounts<'a>) -> PreFilter<'a> {
+    fn pre_filter_cached<'a>(&'a self, cycle: Cycle<'a>, cached: CachedCounts<'a>) -> PreFilter<'a> {
         let constraints = self.constraints(cycle, true);
-        match filter::Domains::from_cache(cycle, &constraints, kept) {
+        match filter::SpreadFilter::from_cache(cycle, &constraints, cached) {
             Some(domains) => PreFilter::Check(Box::new(domains)),
             None => self.pre_filter(cycle),
         }
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        self.spread(cycle, feasible, None)
+        self.scorer(cycle, feasible, None)
     }
 
-    fn pre_score_again<'a>(
+    fn pre_score_cached<'a>(
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        kept: CachedCounts<'a>,
+        cached: CachedCounts<'a>,
     ) -> Option<Box<dyn Score + 'a>> {
-        self.spread(cycle, feasible, Some(kept))
+        self.scorer(cycle, feasible, Some(cached))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {

@@ -14,16 +14,16 @@ const MAX_WEIGHT: i64 = 100;
 #[serde(deny_unknown_fields)]
 pub struct ResourceSpec {
     pub name: String,
-    #[serde(default = "one", deserialize_with = "weight")]
+    #[serde(default = "default_weight", deserialize_with = "deserialize_weight")]
     pub weight: i64,
 }
 
 /// Treats 0 as the default, because Go writes 0 for an unset weight.
-fn weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
-    i64::deserialize(deserializer).map(|weight| if weight == 0 { one() } else { weight })
+fn deserialize_weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+    i64::deserialize(deserializer).map(|weight| if weight == 0 { default_weight() } else { weight })
 }
 
-fn one() -> i64 {
+fn default_weight() -> i64 {
     1
 }
 
@@ -72,6 +72,6 @@ pub fn usages<'a>(
     })
 }
 
-pub fn asks_for_nothing(pod: &PodInfo, resources: &[ResourceSpec]) -> bool {
+pub fn has_no_requests(pod: &PodInfo, resources: &[ResourceSpec]) -> bool {
     resources.iter().all(|r| pod.requests.exact.get(&r.name) == 0)
 }

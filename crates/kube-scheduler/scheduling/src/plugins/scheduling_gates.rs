@@ -15,7 +15,7 @@ impl Plugin for SchedulingGates {
         Err(Rejection::unresolvable(format!("waiting for scheduling gates: [{}]", pod.gates.join(" "))))
     }
 
-    /// Only a change of the pod itself opens a gate.
+    /// No cluster event helps, because only an update of the pod removes its gates.
     fn hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! TaintToleration: taints keep pods off a node, or make it a worse choice.
+//! TaintToleration: rejects nodes with untolerated NoSchedule or NoExecute taints, and lowers the score of nodes with
+//! untolerated PreferNoSchedule taints.
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
@@ -9,17 +10,19 @@ use crate::taints::{Toleration, untolerated};
 
 pub struct TaintToleration;
 
-struct Tolerations<'a>(&'a [Toleration]);
+struct TaintFilter<'a>(&'a [Toleration]);
 
-struct Preferences<'a>(Vec<&'a Toleration>);
+struct TaintScorer<'a>(Vec<&'a Toleration>);
 
 impl Plugin for TaintToleration {
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        PreFilter::Check(Box::new(Tolerations(&cycle.pod.tolerations)))
+        PreFilter::Check(Box::new(TaintFilter(&cycle.pod.tolerations)))
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        Some(Box::new(Preferences(cycle.pod.tolerations.iter().filter(|t| t.covers_preferences()).collect())))
+        Some(Box::new(TaintScorer(
+            cycle.pod.tolerations.iter().filter(|t| t.applies_to_prefer_no_schedule()).collect(),
+        )))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -28,7 +31,7 @@ impl Plugin for TaintToleration {
     }
 }
 
-impl Filter for Tolerations<'_> {
+impl Filter for TaintFilter<'_> {
     fn is_local(&self) -> bool {
         true
     }
@@ -42,13 +45,13 @@ impl Filter for Tolerations<'_> {
     }
 }
 
-impl Score for Preferences<'_> {
+impl Score for TaintScorer<'_> {
     fn is_local(&self) -> bool {
         true
     }
 
     fn score(&self, node: &NodeInfo) -> i64 {
-        let prefer_no_schedule = node.taints.iter().filter(|taint| !taint.effect.forbids());
+        let prefer_no_schedule = node.taints.iter().filter(|taint| !taint.effect.prevents_scheduling());
         prefer_no_schedule.filter(|taint| !self.0.iter().any(|t| t.tolerates(taint))).count() as i64
     }
 

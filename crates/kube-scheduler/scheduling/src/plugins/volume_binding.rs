@@ -53,7 +53,7 @@ type PvAffinity = Option<Vec<NodeTerm>>;
 struct PodVolumes<'a> {
     bound: Vec<PvAffinity>,
     waiting: Vec<UnboundClaim<'a>>,
-    /// Set only for filtering, if the pod needs a new limited volume.
+    /// Set only for filtering, if the pod needs a new size-limited local volume.
     local_capacity: Option<LocalCapacity<'a>>,
 }
 
@@ -64,9 +64,9 @@ struct UnboundClaim<'a> {
     /// Whether the pod may run on another node than the PVC's selected one.
     is_shared: bool,
     /// The existing PVs that it could bind to, the best first.
-    free: Vec<(&'a Arc<PersistentVolume>, PvAffinity)>,
+    free_pvs: Vec<(&'a Arc<PersistentVolume>, PvAffinity)>,
     /// The StorageClass, if a new PV can be provisioned.
-    made_by: Option<&'a StorageClass>,
+    provisioning_class: Option<&'a StorageClass>,
     /// The nodes with enough capacity for a new PV, or `None` if the driver reports no capacity.
     room: Option<Vec<&'a Selector>>,
 }
@@ -74,19 +74,19 @@ struct UnboundClaim<'a> {
 /// A PVC, and the existing PV to bind it to.
 pub type Match = (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>);
 
-const NONE: &str = "node(s) didn't find available persistent volumes to bind";
+const NO_VOLUME_REASON: &str = "node(s) didn't find available persistent volumes to bind";
 
 impl<'a> PodVolumes<'a> {
     fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
-        let mut needs = PodVolumes { bound: Vec::new(), waiting: Vec::new(), local_capacity: None };
+        let mut volumes = PodVolumes { bound: Vec::new(), waiting: Vec::new(), local_capacity: None };
         // Report a missing PVC before the problems of other PVCs.
-        pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
+        pod.claims.iter().try_for_each(|name| usable_pvc(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
-            need(storage, pod, usable(storage, pod, name)?, &mut needs)?;
+            add_pvc(storage, pod, usable_pvc(storage, pod, name)?, &mut volumes)?;
         }
         // The smallest PVCs go first and take the smallest suitable PV, which leaves the most for the others.
-        needs.waiting.sort_by_key(|waiting| bytes(waiting.claim));
-        Ok(needs)
+        volumes.waiting.sort_by_key(|waiting| requested_bytes(waiting.claim));
+        Ok(volumes)
     }
 
     /// Assigns distinct existing PVs to the unbound PVCs. Fails unless the remaining PVCs can be provisioned on the
@@ -95,12 +95,16 @@ impl<'a> PodVolumes<'a> {
         let mut matches: Vec<Match> = Vec::new();
         for waiting in &self.waiting {
             if !waiting.is_shared && waiting.selected.is_some_and(|selected| *selected != *node.name) {
-                return Err(NONE);
+                return Err(NO_VOLUME_REASON);
             }
             let is_free = |volume| matches.iter().all(|(_, taken)| !Arc::ptr_eq(taken, volume));
-            match waiting.free.iter().find(|(volume, places)| reaches(places, node) && is_free(volume)) {
+            match waiting
+                .free_pvs
+                .iter()
+                .find(|(volume, pv_affinity)| node_can_use(pv_affinity, node) && is_free(volume))
+            {
                 Some((volume, _)) => matches.push((waiting.claim.clone(), Arc::clone(volume))),
-                None => waiting.can_be_made(node)?,
+                None => waiting.check_provisioning(node)?,
             }
         }
         Ok(matches)
@@ -109,13 +113,13 @@ impl<'a> PodVolumes<'a> {
 
 /// Returns the existing PVs that a pod's PVCs get on a node that passed the filter.
 pub fn matches(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Vec<Match> {
-    PodVolumes::new(storage, pod).ok().and_then(|needs| needs.matches(node).ok()).unwrap_or_default()
+    PodVolumes::new(storage, pod).ok().and_then(|volumes| volumes.matches(node).ok()).unwrap_or_default()
 }
 
 impl UnboundClaim<'_> {
-    fn can_be_made(&self, node: &NodeInfo) -> Result<(), &'static str> {
-        if !self.made_by.is_some_and(|class| allows(class, node)) {
-            return Err(NONE);
+    fn check_provisioning(&self, node: &NodeInfo) -> Result<(), &'static str> {
+        if !self.provisioning_class.is_some_and(|class| allows_topology(class, node)) {
+            return Err(NO_VOLUME_REASON);
         }
         let is_full = |room: &Vec<&Selector>| !room.iter().any(|nodes| nodes.matches(&node.labels));
         if self.selected != Some(&*node.name) && self.room.as_ref().is_some_and(is_full) {
@@ -125,7 +129,7 @@ impl UnboundClaim<'_> {
     }
 }
 
-fn allows(class: &StorageClass, node: &NodeInfo) -> bool {
+fn allows_topology(class: &StorageClass, node: &NodeInfo) -> bool {
     let holds = |asked: &TopologySelectorLabelRequirement| {
         node.labels.get(&asked.key).is_some_and(|value| asked.values.iter().any(|allowed| allowed == value))
     };
@@ -134,33 +138,37 @@ fn allows(class: &StorageClass, node: &NodeInfo) -> bool {
     terms.is_empty() || lists.any(|all| !all.is_empty() && all.iter().all(holds))
 }
 
-fn bytes(claim: &PersistentVolumeClaim) -> Option<i64> {
+fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<i64> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").map(quantity::value)
 }
 
-fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolumeClaim) -> Option<Vec<&'a Selector>> {
+fn capacity_nodes<'a>(
+    storage: &'a Storage,
+    class: &StorageClass,
+    claim: &PersistentVolumeClaim,
+) -> Option<Vec<&'a Selector>> {
     storage.measured.get(&*class.provisioner)?;
-    let bytes = bytes(claim)?;
+    let bytes = requested_bytes(claim)?;
     // A volume that is being provisioned may itself have used up the capacity, so any reported storage there is enough.
-    let is_being_made = selected_node(claim).is_some();
+    let is_provisioning = selected_node(claim).is_some();
     let enough = |capacity: &&Capacity| {
-        *capacity.class == *class_of(claim) && (is_being_made || capacity.largest >= Some(bytes))
+        *capacity.class == *class_of(claim) && (is_provisioning || capacity.largest >= Some(bytes))
     };
     let room = Vec::from_iter(storage.capacities.values().filter(enough).map(|capacity| &capacity.nodes));
-    (!is_being_made || !room.is_empty()).then_some(room)
+    (!is_provisioning || !room.is_empty()).then_some(room)
 }
 
-/// Only labels count, as upstream. `matchFields` also applies to hostPath and built-in PVs, because several nodes
-/// can have the same hostname label.
-fn places(volume: &PersistentVolume) -> PvAffinity {
+/// Parses a PV's node affinity. As upstream, only labels are matched. For hostPath and built-in PVs `matchFields`
+/// applies too, because several nodes can have the same hostname label.
+fn pv_affinity(volume: &PersistentVolume) -> PvAffinity {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let is_of_a_host = volume.spec.as_ref()?.host_path.is_some() || local_volumes::is_provisioned(volume);
+    let is_node_local = volume.spec.as_ref()?.host_path.is_some() || local_volumes::is_provisioned(volume);
     let terms = affinity.node_selector_terms.iter().map(NodeTerm::new);
-    terms.map(|term| if is_of_a_host { Some(term) } else { term.without_fields() }).collect()
+    terms.map(|term| if is_node_local { Some(term) } else { term.without_fields() }).collect()
 }
 
-fn reaches(places: &PvAffinity, node: &NodeInfo) -> bool {
-    places.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
+fn node_can_use(pv_affinity: &PvAffinity, node: &NodeInfo) -> bool {
+    pv_affinity.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
 }
 
 impl Plugin for VolumeBinding {
@@ -170,9 +178,9 @@ impl Plugin for VolumeBinding {
             return PreFilter::Skip;
         }
         match PodVolumes::new(&snapshot.storage, pod) {
-            Ok(needs) => {
-                let new = needs.waiting.iter().filter_map(|it| Some((&**it.claim, it.made_by?)));
-                PreFilter::Check(Box::new(PodVolumes { local_capacity: LocalCapacity::new(snapshot, new), ..needs }))
+            Ok(volumes) => {
+                let new = volumes.waiting.iter().filter_map(|it| Some((&**it.claim, it.provisioning_class?)));
+                PreFilter::Check(Box::new(PodVolumes { local_capacity: LocalCapacity::new(snapshot, new), ..volumes }))
             }
             Err(reason) => PreFilter::Reject(Rejection::unresolvable(reason)),
         }
@@ -191,7 +199,7 @@ impl Plugin for VolumeBinding {
 }
 
 /// Returns the PVC of that name, if the pod may use it.
-fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc<PersistentVolumeClaim>, String> {
+fn usable_pvc<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc<PersistentVolumeClaim>, String> {
     let is_ephemeral = pod.own_claims.iter().any(|own| **own == *name);
     let claim = storage.claim(pod, name).ok_or_else(|| match is_ephemeral {
         true => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
@@ -209,11 +217,11 @@ fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc
     }
 }
 
-fn need<'a>(
+fn add_pvc<'a>(
     storage: &'a Storage,
     pod: &PodInfo,
     claim: &'a Arc<PersistentVolumeClaim>,
-    needs: &mut PodVolumes<'a>,
+    volumes: &mut PodVolumes<'a>,
 ) -> Result<(), String> {
     let check_hold = |volume: &PersistentVolume| {
         let name = claim.metadata.name.as_deref().unwrap_or_default();
@@ -227,7 +235,7 @@ fn need<'a>(
         check_hold(found)?;
         let translated =
             csi_translation::persistent(found).map_err(|error| format!("could not translate pv: {error}"))?;
-        needs.bound.push(places(&translated));
+        volumes.bound.push(pv_affinity(&translated));
         return Ok(());
     }
     storage
@@ -240,32 +248,33 @@ fn need<'a>(
     let Some(class) = class.filter(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")) else {
         return Err("pod has unbound immediate PersistentVolumeClaims".to_owned());
     };
-    let (selected, mut free) = (selected_node(claim), candidates(claim, storage.volumes.values()));
-    let mut made_by = (class.provisioner != NO_PROVISIONER).then_some(&**class);
-    if free.first().is_some_and(|first| claim_ref(first).is_some()) {
+    let (selected, mut free_pvs) = (selected_node(claim), candidates(claim, storage.volumes.values()));
+    let mut provisioning_class = (class.provisioner != NO_PROVISIONER).then_some(&**class);
+    if free_pvs.first().is_some_and(|first| claim_ref(first).is_some()) {
         // A pre-bound PV is the only option.
-        (free, made_by) = (vec![free[0]], None);
-    } else if selected.is_some() && made_by.is_some() {
-        free.clear();
+        (free_pvs, provisioning_class) = (vec![free_pvs[0]], None);
+    } else if selected.is_some() && provisioning_class.is_some() {
+        free_pvs.clear();
     }
-    // A gang cannot schedule one member early to provision a shared volume. The others wait on their own nodes, which
-    // the volume is assumed to reach.
+    // In a pod group, no member can be scheduled early to provision a shared volume. So the members may use other nodes
+    // than the selected one, and the volume is assumed to be reachable from them.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = pod.group.is_some() && !is_built_in(&class.provisioner) && modes.any(|mode| mode.ends_with("Many"));
-    let room = room(storage, class, claim);
-    let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
-    needs.waiting.push(UnboundClaim { claim, selected, is_shared, free, made_by, room });
+    let room = capacity_nodes(storage, class, claim);
+    let free_pvs = free_pvs.into_iter().map(|volume| (volume, pv_affinity(volume))).collect();
+    volumes.waiting.push(UnboundClaim { claim, selected, is_shared, free_pvs, provisioning_class, room });
     Ok(())
 }
 
 impl Filter for PodVolumes<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        let is_far = !self.bound.iter().all(|places| reaches(places, node));
+        let has_unreachable_pv = !self.bound.iter().all(|pv_affinity| node_can_use(pv_affinity, node));
         let unbound = self.matches(node).and_then(|matches| {
             let is_new = |claim: &PersistentVolumeClaim| matches.iter().all(|(it, _)| !std::ptr::eq(&**it, claim));
             self.local_capacity.as_ref().map_or(Ok(()), |room| room.check(&node.name, is_new))
         });
-        let both = [is_far.then_some("node(s) didn't match PersistentVolume's node affinity"), unbound.err()];
+        let both =
+            [has_unreachable_pv.then_some("node(s) didn't match PersistentVolume's node affinity"), unbound.err()];
         let reasons = Vec::from_iter(both.into_iter().flatten().map(Into::into));
         if reasons.is_empty() { Ok(()) } else { Err(Rejection { reasons, resolvable: false }) }
     }
@@ -282,7 +291,7 @@ mod tests {
     use crate::testing::{node, pod};
 
     const CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
-    const NONE: &str = "node(s) didn't find available persistent volumes to bind";
+    const NO_VOLUME_REASON: &str = "node(s) didn't find available persistent volumes to bind";
 
     fn snapshot(claim: Value, provisioner: &str, mode: &str) -> Snapshot {
         let mut snapshot = cluster([node("a", json!({})), node("b", json!({}))], []);
@@ -337,9 +346,9 @@ mod tests {
         lost["status"] = json!({"phase": "Lost"});
         check(lost, "p", waits, [Some(missing); 2]);
         check(claim(json!({}), Value::Null), "p", waits, [None, None]);
-        check(claim(json!({}), Value::Null), by_hand, waits, [None, Some(NONE)]);
+        check(claim(json!({}), Value::Null), by_hand, waits, [None, Some(NO_VOLUME_REASON)]);
         let selected = json!({"volume.kubernetes.io/selected-node": "b"});
-        check(claim(selected, Value::Null), "p", waits, [Some(NONE), None]);
+        check(claim(selected, Value::Null), "p", waits, [Some(NO_VOLUME_REASON), None]);
     }
 
     #[test]
@@ -363,20 +372,24 @@ mod tests {
         let claiming =
             pod("p", json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}]}}));
         let found = |snapshot: &Snapshot| verdicts("VolumeBinding", Value::Null, snapshot, &claiming);
-        assert_eq!(found(&snapshot), [None, None, Some(NONE.into())], "the driver does not say that it measures");
+        assert_eq!(
+            found(&snapshot),
+            [None, None, Some(NO_VOLUME_REASON.into())],
+            "the driver does not say that it measures"
+        );
         snapshot.storage.measured.insert("p".into());
         assert_eq!(
             found(&snapshot),
-            [None, Some("node(s) did not have enough free storage".into()), Some(NONE.into())]
+            [None, Some("node(s) did not have enough free storage".into()), Some(NO_VOLUME_REASON.into())]
         );
         let claim = Arc::make_mut(snapshot.storage.claims.values_mut().next().expect("one"));
         claim.metadata.annotations = Some([(api::volumes::SELECTED_NODE.into(), "b".into())].into());
         claim.spec.get_or_insert_default().access_modes = Some(vec!["ReadWriteMany".into()]);
         snapshot.storage.capacities.values_mut().for_each(|capacity| capacity.largest = Some(0));
-        for (group, on_another) in [(None, Some(NONE.into())), (Some("g".into()), None)] {
+        for (group, on_another) in [(None, Some(NO_VOLUME_REASON.into())), (Some("g".into()), None)] {
             let member = crate::pod::PodInfo { group, ..claiming.clone() };
             let found = verdicts("VolumeBinding", Value::Null, &snapshot, &member);
-            assert_eq!(found, [on_another, None, Some(NONE.into())], "while it is being made");
+            assert_eq!(found, [on_another, None, Some(NO_VOLUME_REASON.into())], "while it is being made");
         }
         snapshot.storage.capacities.retain(|(_, zone), _| &**zone == "c");
         let found = verdicts(

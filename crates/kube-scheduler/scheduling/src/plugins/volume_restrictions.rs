@@ -12,15 +12,15 @@ const IN_USE: &str =
 pub struct VolumeRestrictions;
 
 /// The pod's ReadWriteOncePod PVCs.
-struct Exclusive<'a> {
+struct RestrictionsFilter<'a> {
     pod: &'a PodInfo,
     claims: Vec<&'a str>,
     /// The number of other pods that use one of them, on any node.
     users: usize,
 }
 
-impl Exclusive<'_> {
-    fn has(&self, other: &PodInfo) -> bool {
+impl RestrictionsFilter<'_> {
+    fn shares_pvc_with(&self, other: &PodInfo) -> bool {
         other.uid != self.pod.uid
             && other.namespace == self.pod.namespace
             && other.claims.iter().any(|claim| self.claims.contains(&&**claim))
@@ -39,35 +39,38 @@ impl Plugin for VolumeRestrictions {
         if claims.is_empty() && pod.disks.is_empty() {
             return PreFilter::Skip;
         }
-        let mut found = Exclusive { pod, claims, users: 0 };
-        found.users = snapshot.nodes().iter().flat_map(|node| &node.pods).filter(|other| found.has(other)).count();
+        let mut found = RestrictionsFilter { pod, claims, users: 0 };
+        found.users =
+            snapshot.nodes().iter().flat_map(|node| &node.pods).filter(|other| found.shares_pvc_with(other)).count();
         PreFilter::Check(Box::new(found))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
-        let had_it = |gone: &PodInfo| gone.claims.iter().any(|claim| pod.claims.contains(claim)) || clash(pod, gone);
-        event.freed().is_some_and(had_it) || matches!(event, Event::ClaimChanged { .. } | Event::NodeAdded(_))
+        let was_conflicting =
+            |gone: &PodInfo| gone.claims.iter().any(|claim| pod.claims.contains(claim)) || has_conflict(pod, gone);
+        event.deleted_pod().is_some_and(was_conflicting)
+            || matches!(event, Event::ClaimChanged { .. } | Event::NodeAdded(_))
     }
 }
 
-fn clash(one: &PodInfo, other: &PodInfo) -> bool {
-    one.uid != other.uid && one.disks.iter().any(|disk| other.disks.iter().any(|theirs| disk.clashes(theirs)))
+fn has_conflict(one: &PodInfo, other: &PodInfo) -> bool {
+    one.uid != other.uid && one.disks.iter().any(|disk| other.disks.iter().any(|theirs| disk.conflicts_with(theirs)))
 }
 
-impl Filter for Exclusive<'_> {
+impl Filter for RestrictionsFilter<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if node.pods.iter().any(|other| clash(self.pod, other)) {
+        if node.pods.iter().any(|other| has_conflict(self.pod, other)) {
             return Err(Rejection::unschedulable("node(s) had no available disk"));
         }
         if self.users > 0 { Err(Rejection::unschedulable(IN_USE)) } else { Ok(()) }
     }
 
     fn add_pod(&mut self, pod: &PodInfo, _node: &NodeInfo) {
-        self.users += usize::from(self.has(pod));
+        self.users += usize::from(self.shares_pvc_with(pod));
     }
 
     fn remove_pod(&mut self, pod: &PodInfo, _node: &NodeInfo) {
-        self.users -= usize::from(self.has(pod));
+        self.users -= usize::from(self.shares_pvc_with(pod));
     }
 }
 

@@ -1,4 +1,4 @@
-//! VolumeZone: a volume that is labelled with zones or regions is reached from nodes in them only.
+//! VolumeZone: a pod whose PV has zone or region labels fits only nodes in those zones or regions.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::rejection::Rejection;
 
-const CONFLICT: &str = "node(s) had no available volume zone";
+const CONFLICT_REASON: &str = "node(s) had no available volume zone";
 /// The topology labels, each with its beta name.
 const LABELS: [(&str, &str); 2] = [
     ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"),
@@ -26,7 +26,7 @@ pub struct VolumeZone;
 /// a fallback.
 struct Topologies<'a>(Vec<((&'static str, &'static str), &'a str)>);
 
-fn places(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'static str), &str)> {
+fn zone_labels(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'static str), &str)> {
     let labels = volume.metadata.labels.as_ref();
     let asked = LABELS.into_iter().flat_map(|(present, old)| [(present, present), (old, present)]);
     asked
@@ -40,7 +40,7 @@ impl Plugin for VolumeZone {
         let storage = &snapshot.storage;
         let bound = pod.claims.iter().filter_map(|name| storage.claim(pod, name).filter(|claim| is_bound(claim)));
         let volumes = bound.filter_map(|claim| storage.volumes.get(volume_name(claim)));
-        let found: Vec<_> = volumes.flat_map(|volume: &Arc<PersistentVolume>| places(volume)).collect();
+        let found: Vec<_> = volumes.flat_map(|volume: &Arc<PersistentVolume>| zone_labels(volume)).collect();
         if found.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Topologies(found))) }
     }
 
@@ -58,7 +58,7 @@ impl Filter for Topologies<'_> {
             here.is_some_and(|here| values.split(SEPARATOR).any(|value| value == here))
         };
         // A node without topology labels passes, because single-zone clusters need none.
-        if !has_any || self.0.iter().all(reaches) { Ok(()) } else { Err(Rejection::unresolvable(CONFLICT)) }
+        if !has_any || self.0.iter().all(reaches) { Ok(()) } else { Err(Rejection::unresolvable(CONFLICT_REASON)) }
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    use super::CONFLICT;
+    use super::CONFLICT_REASON;
     use crate::plugins::testing::{cluster, verdicts};
     use crate::testing::{labelled, node, pod};
 
@@ -89,9 +89,9 @@ mod tests {
         check(json!({}), [None; 3]);
         check(json!({"topology.kubernetes.io/zone": ""}), [None; 3]);
         let both = json!({"topology.kubernetes.io/zone": "east", "failure-domain.beta.kubernetes.io/zone": "west"});
-        check(both, [Some(CONFLICT), Some(CONFLICT), None]);
-        check(json!({"topology.kubernetes.io/zone": "east"}), [None, Some(CONFLICT), None]);
-        check(json!({"failure-domain.beta.kubernetes.io/zone": "west"}), [Some(CONFLICT), None, None]);
+        check(both, [Some(CONFLICT_REASON), Some(CONFLICT_REASON), None]);
+        check(json!({"topology.kubernetes.io/zone": "east"}), [None, Some(CONFLICT_REASON), None]);
+        check(json!({"failure-domain.beta.kubernetes.io/zone": "west"}), [Some(CONFLICT_REASON), None, None]);
         check(json!({"topology.kubernetes.io/zone": "west__east"}), [None; 3]);
     }
 }

@@ -122,7 +122,7 @@ impl Fixture {
 }
 
 #[test]
-fn a_device_is_given_once_and_again_when_it_is_back() {
+fn a_device_is_allocated_again_only_after_its_release() {
     let mut fixture = Fixture::new(json!([gpu("x", 0), gpu("y", 1), gpu("z", 1)]));
     fixture.check(only(selects("device.attributes['d.io'].numa == 1")), "r=y");
     fixture.check(only(json!({"allocationMode": "All"})), NONE);
@@ -145,7 +145,7 @@ fn an_invalid_claim_is_reported() {
 }
 
 #[test]
-fn a_first_choice_is_taken_back_for_a_constraint() {
+fn the_search_backtracks_for_a_constraint() {
     let pair = |constraint: Value| json!({"requests": [ask("r", json!({})), ask("s", json!({}))], "constraints": [constraint]});
     let fixture = || Fixture::new(json!([gpu("w", 0), {"name": "x"}, gpu("y", 1), gpu("z", 1)]));
     fixture().check(pair(json!({"matchAttribute": "d.io/numa"})), "r=y s=z");
@@ -283,7 +283,7 @@ fn a_pod_is_bound_when_its_claim_is_written_reserved_and_prepared() {
 }
 
 #[test]
-fn a_watch_that_lags_does_not_undo_an_answer() {
+fn a_stale_watch_event_does_not_undo_a_write_response() {
     let mut fixture = Fixture::new(json!([gpu("x", 0)]));
     let allocation = json!(*fixture.allocate(only(json!({}))).expect("one is free"));
     let at = |version: &str, status: Value| {
@@ -300,14 +300,14 @@ fn a_watch_that_lags_does_not_undo_an_answer() {
 }
 
 #[test]
-fn sets_that_cannot_be_filled_are_not_gone_through() {
+fn combinations_that_cannot_be_completed_are_pruned() {
     let mut fixture = Fixture::new((0..43).map(|n| gpu(&format!("x{n}"), i64::from(n > 10))).collect());
     let alike = with(only(json!({"count": 12})), json!({"constraints": [{"matchAttribute": "d.io/numa"}]}));
     assert_eq!(results(&fixture.allocate(alike).expect("there are 32"))[0].device, "x11");
 }
 
 #[test]
-fn each_pod_lets_go_of_devices_that_are_not_prepared_in_time() {
+fn each_pod_releases_devices_after_the_binding_timeout() {
     let step = |since: &str, consumers: &[&str]| {
         let result = json!({"request": "r", "driver": "d.io", "pool": "a", "device": "x", "bindingConditions": ["On"]});
         let allocation = json!({"allocationTimestamp": since, "devices": {"results": [result]}});
@@ -323,7 +323,7 @@ fn each_pod_lets_go_of_devices_that_are_not_prepared_in_time() {
 }
 
 #[test]
-fn a_pod_lets_go_of_a_claim_that_is_deleted() {
+fn a_pod_releases_a_terminating_claim() {
     let status = json!({"allocation": {}, "reservedFor": [{"resource": "pods", "name": "p", "uid": "p"}]});
     let going = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "spec": {}, "status": status});
     let mut fixture = Fixture::new(json!([]));

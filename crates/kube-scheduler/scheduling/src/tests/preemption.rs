@@ -115,7 +115,7 @@ fn room_made_for_one_pod_is_not_taken_by_another_of_lower_priority() {
 }
 
 #[test]
-fn of_equal_victims_one_that_has_not_started_goes() {
+fn among_equal_victims_an_unstarted_pod_is_evicted() {
     let running = PodInfo { started: Some(Timestamp::UNIX_EPOCH), ..sized("running", 900, 1) };
     let snapshot = cluster([one_core("a"), one_core("b")], [("a", running), ("b", sized("new", 900, 1))]);
     check(&snapshot, &sized("p", 500, 9), Ok(("b", &["new"])));

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::meta;
-use controller_manager::authorities::Authority;
+use controller_manager::authorities::SigningCa;
 use controller_manager::flags::Flags;
 use controller_manager::signer::Signer;
-use controllers::legacy_token::{INVALID_SINCE, TRACKING};
+use controllers::legacy_token::{INVALID_SINCE, TRACKING_MAP};
 use http::request::Parts;
 use jiff::SignedDuration;
 use k8s_openapi::ByteString;
@@ -54,7 +54,7 @@ fn configure(flags: &mut Flags) {
     let pair = pki::Authority::create("test", clock::now()).expect("an authority");
     let authority = pki::Authority::load(&pair).expect("an authority");
     let (authority, signers) = (
-        Arc::new(Authority::from(authority)),
+        Arc::new(SigningCa::from(authority)),
         ["kubernetes.io/kube-apiserver-client", "kubernetes.io/kube-apiserver-client-kubelet"],
     );
     flags.authorities = signers.map(|signer| (signer, authority.clone())).into();
@@ -64,7 +64,11 @@ fn configure(flags: &mut Flags) {
 
 fn begin(world: &Arc<World>, _: &Arc<Nodes>) {
     world.make("configmaps", "kube-public", json!({"metadata": {"name": "cluster-info"}, "data": {"kubeconfig": "a"}}));
-    world.make("configmaps", "kube-system", json!({"metadata": {"name": TRACKING}, "data": {"since": "2020-01-01"}}));
+    world.make(
+        "configmaps",
+        "kube-system",
+        json!({"metadata": {"name": TRACKING_MAP}, "data": {"since": "2020-01-01"}}),
+    );
     let rule = json!({"clusterRoleSelectors": [{"matchLabels": {"part": "yes"}}]});
     world.make("clusterroles", "", json!({"metadata": {"name": "whole"}, "aggregationRule": rule}));
 }

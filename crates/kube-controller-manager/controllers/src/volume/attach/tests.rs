@@ -23,7 +23,7 @@ struct World {
 
 fn world(pods: &'static [&'static str], status: Value) -> World {
     World {
-        node: json!({"metadata": {"annotations": {MANAGED: "true"}}, "status": status}),
+        node: json!({"metadata": {"annotations": {MANAGED_ANNOTATION: "true"}}, "status": status}),
         pods,
         mode: "ReadWriteOnce",
         attach_required: true,
@@ -72,7 +72,7 @@ impl World {
     fn attached(&self, node: &str, attached: bool) -> Arc<VolumeAttachment> {
         let volume = self.volume("v").expect("there");
         let status = Some(object(json!({"attached": attached})));
-        let mut made = attachment(&volume, &csi(&volume).expect("it is"), node);
+        let mut made = new_attachment(&volume, &csi_source(&volume).expect("it is"), node);
         made.metadata.uid = Some("first".into());
         Arc::new(VolumeAttachment { status, ..made })
     }
@@ -87,8 +87,9 @@ impl World {
     /// Returns the plan for the attachment's node at second 400. An unneeded attachment has been so since `since`.
     fn plan_node(&self, attachment: &Arc<VolumeAttachment>, since: i64) -> Plan {
         let (name, attachments) = (&attachment.spec.node_name, std::slice::from_ref(attachment));
-        let mut unneeded = Unneeded { since: [(attachment.uid().to_owned(), at(since))].into(), ..Unneeded::default() };
-        node(&AtNode { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
+        let mut unneeded =
+            DetachState { since: [(attachment.uid().to_owned(), at(since))].into(), ..DetachState::default() };
+        node(&NodeAttachments { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
     }
 
     /// Applies the plan's patch of the Node.
@@ -97,8 +98,8 @@ impl World {
         if let Some(Verb::Patch { patch, .. }) = plan.ops.last().map(|op| &op.verb) {
             next.node["status"]["volumesAttached"] = patch["status"]["volumesAttached"].clone();
             next.node["metadata"]["annotations"] = match &patch["metadata"]["annotations"][DETACHING] {
-                Value::Null => json!({MANAGED: "true"}),
-                uids => json!({MANAGED: "true", DETACHING: uids}),
+                Value::Null => json!({MANAGED_ANNOTATION: "true"}),
+                uids => json!({MANAGED_ANNOTATION: "true", DETACHING: uids}),
             };
         }
         next
@@ -183,7 +184,7 @@ fn a_pod_keeps_its_attachment_after_the_driver_stops_requiring_it() {
 }
 
 #[test]
-fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
+fn the_attachment_of_a_deleted_pv_is_detached_once_unmounted() {
     let goes = |world: World| {
         let mut stray = world.attached("a", true);
         Arc::make_mut(&mut stray).spec.source.persistent_volume_name = Some("gone".into());
@@ -231,10 +232,10 @@ fn a_manual_attachment_stays_and_blocks_only_other_nodes() {
 
 #[test]
 fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
-    let (world, mut unneeded) = (world(&[], json!({})), Unneeded::default());
+    let (world, mut unneeded) = (world(&[], json!({})), DetachState::default());
     let mut stray = world.attached("gone", true);
     Arc::make_mut(&mut stray).spec.source.persistent_volume_name = Some("gone".into());
-    let gone = AtNode { name: "gone", attachments: &[stray], may_force: true };
+    let gone = NodeAttachments { name: "gone", attachments: &[stray], may_force: true };
     assert_eq!([0, 359, 360].map(|second| node(&gone, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
 }
 
@@ -254,7 +255,7 @@ fn a_new_leader_finishes_a_detachment_and_a_new_pod_waits_for_a_new_attachment()
         assert_eq!(Vec::from_iter(new.plan_node(&attachment, 400).ops.iter().map(Op::is_delete)), [true]);
         Arc::make_mut(&mut attachment).metadata.uid = Some("second".into());
         let node = new.after(&new.plan_node(&attachment, 400)).node("a").expect("a Node");
-        assert_eq!((listed(&node).count(), recorded(&node).len()), (1, 0));
+        assert_eq!((attached_in_status(&node).count(), detaching_uids(&node).len()), (1, 0));
         new.node["status"] = status(true, true, "True");
         assert!(!new.detaches(&old.attached("a", true), 0), "an older release has listed it again");
     }
@@ -262,14 +263,14 @@ fn a_new_leader_finishes_a_detachment_and_a_new_pod_waits_for_a_new_attachment()
 
 #[test]
 fn a_node_that_registers_again_does_not_get_an_attachment_that_is_being_deleted() {
-    let (idle, mut unneeded) = (world(&[], json!({})), Unneeded::default());
+    let (idle, mut unneeded) = (world(&[], json!({})), DetachState::default());
     let attachments = &[idle.attached("a", true)];
     for second in [0, 360] {
-        node(&AtNode { name: "gone", attachments, may_force: true }, &idle, &mut unneeded, at(second));
+        node(&NodeAttachments { name: "gone", attachments, may_force: true }, &idle, &mut unneeded, at(second));
     }
     assert_eq!(unneeded.forced(), [ON_A]);
     let back = world(&["a"], status(false, true, "True"));
-    let plan = node(&AtNode { name: "a", attachments, may_force: true }, &back, &mut unneeded, at(361));
+    let plan = node(&NodeAttachments { name: "a", attachments, may_force: true }, &back, &mut unneeded, at(361));
     assert_eq!(Vec::from_iter(back.after(&plan).plan_node(&attachments[0], 400).ops.iter().map(Op::is_delete)), [true]);
 }
 

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 
 use super::{Binder, Requests};
 use crate::core::Binding;
-use crate::writer::{Bound, Writer, error_message};
+use crate::writer::{BindResult, Writer, error_message};
 
 #[derive(Debug)]
 pub struct DefaultBinder;
@@ -18,12 +18,12 @@ impl Binder for DefaultBinder {
         NAME
     }
 
-    fn bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a, Bound> {
+    fn bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a, BindResult> {
         Some(Box::pin(bind(writer, binding)))
     }
 }
 
-async fn bind(writer: &Writer, Binding { pod, node, .. }: &Binding) -> Result<Bound, String> {
+async fn bind(writer: &Writer, Binding { pod, node, .. }: &Binding) -> Result<BindResult, String> {
     writer.throttle().await;
     let body = core::Binding {
         metadata: ObjectMeta {
@@ -41,13 +41,13 @@ async fn bind(writer: &Writer, Binding { pod, node, .. }: &Binding) -> Result<Bo
     let result: kube::Result<IgnoredAny> =
         writer.pods(pod).create_subresource("binding", &pod.name, &PostParams::default(), &body).await;
     match result {
-        Ok(_) => Ok(Bound::Yes),
-        Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Ok(Bound::Gone),
+        Ok(_) => Ok(BindResult::Bound),
+        Err(kube::Error::Api(status)) if status.code == 404 && is_about_pod(&status, &pod.name) => Ok(BindResult::Gone),
         Err(error) => Err(error_message(&error)),
     }
 }
 
-fn about_pod(status: &kube::core::Status, name: &str) -> bool {
+fn is_about_pod(status: &kube::core::Status, name: &str) -> bool {
     let details = status.details.as_ref();
     details.is_none_or(|d| (d.kind.is_empty() || d.kind == "pods") && (d.name.is_empty() || d.name == name))
 }

@@ -36,14 +36,14 @@ impl Binder for DynamicResources {
         let waiting = core.waiting_pods.add(&mut core.snapshot, pod, node, now);
         waiting.wait_for_drivers(devices::drivers_with_binding_conditions(&steps));
         devices::begin_writes(&mut core.snapshot.devices, &steps);
-        let waits_on = steps.iter().all(|step| matches!(step, Step::Await(_))).then(|| Box::from(&**node));
-        if waits_on.is_some() {
+        let awaited_node = steps.iter().all(|step| matches!(step, Step::Await(_))).then(|| Box::from(&**node));
+        if awaited_node.is_some() {
             // The timeout starts when the allocation is written, shortly after the node was reserved.
             let timeout = core.profiles.device_timeout(pod);
             let left = timeout.checked_sub(core.waiting_pods.waited(&pod.uid, now)).unwrap_or(timeout);
             core.queue.wait(&pod.uid, NAME, left + Duration::from_secs(1), now);
         }
-        Ok(Some(Effect::Claim(ClaimWrites { pod: pod.clone(), steps, waits_on })))
+        Ok(Some(Effect::WriteClaims(ClaimWrites { pod: pod.clone(), steps, awaited_node })))
     }
 
     /// The kubelet learns from the pod's status which claim serves its extended resources.

@@ -43,13 +43,13 @@ impl Binder for VolumeBinding {
     }
 
     fn pre_bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a> {
-        if binding.volumes.is_empty() { None } else { Some(Box::pin(check_claims(writer, binding))) }
+        if binding.volumes.is_empty() { None } else { Some(Box::pin(verify_pvcs(writer, binding))) }
     }
 }
 
 /// Verifies the PVCs against the API server. One may have been recreated while the informer lags, and nothing would
 /// select a volume for it once the pod is bound.
-async fn check_claims(writer: &Writer, Binding { pod, volumes, .. }: &Binding) -> Result<(), String> {
+async fn verify_pvcs(writer: &Writer, Binding { pod, volumes, .. }: &Binding) -> Result<(), String> {
     let claims = Api::<PersistentVolumeClaim>::namespaced(writer.client.clone(), &pod.namespace);
     for (name, volume) in volumes {
         writer.throttle().await;

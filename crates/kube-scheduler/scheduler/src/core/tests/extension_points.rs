@@ -10,7 +10,7 @@ use scheduling::profile::ProfileConfig;
 
 use super::*;
 use crate::core::binder::{Binder, Requests};
-use crate::writer::{Bound, Writer};
+use crate::writer::{BindResult, Writer};
 
 thread_local!(static CALLS: RefCell<Vec<String>> = RefCell::default());
 
@@ -54,8 +54,8 @@ impl Binder for TestPlugin {
         noted("preBind", binding, ())
     }
 
-    fn bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a, Bound> {
-        noted("bind", binding, Bound::Yes)
+    fn bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a, BindResult> {
+        noted("bind", binding, BindResult::Bound)
     }
 
     fn post_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a> {
@@ -87,7 +87,7 @@ fn fixture() -> Fixture {
 }
 
 #[test]
-fn the_plugin_at_queue_sort_says_who_is_next() {
+fn the_queue_sort_plugin_orders_the_queue() {
     let mut fixture = fixture();
     fixture.pod(&pod("large", 500, 9));
     fixture.pod(&pod("small", 100, 0));
@@ -102,7 +102,7 @@ async fn a_pod_passes_the_points_in_their_order() {
         tower::service_fn(|_| std::future::pending::<Result<http::Response<kube::client::Body>, std::io::Error>>());
     let writer = Writer::new(kube::Client::new(nowhere, "default"), [].into_iter(), None);
     let binding = fixture.binding();
-    assert_eq!(writer.bind(&binding).await, Bound::Yes);
+    assert_eq!(writer.bind(&binding).await, BindResult::Bound);
     writer.post_bind(&binding).await;
     fixture.pod(&on(&pod("p", 100, 0), "n"));
     assert_eq!(CALLS.take(), ["reserve p", "preBind p", "bind p", "postBind p"]);
@@ -121,7 +121,7 @@ fn a_failed_reservation_is_unreserved() {
         fixture.core.pod_deleted(&pod(name, 100, 0), fixture.now);
     }
     let ends: [fn(&mut Fixture, &Binding); 3] = [
-        |fixture, binding| fixture.core.not_bound(binding, false, fixture.now),
+        |fixture, binding| fixture.core.binding_failed(binding, false, fixture.now),
         |fixture, binding| fixture.core.pod_deleted(&binding.pod, fixture.now),
         |fixture, binding| fixture.pod(&on(&binding.pod, "elsewhere")),
     ];

@@ -28,7 +28,7 @@ fn grouping(fixture: &mut Fixture) -> (Vec<Binding>, Vec<Report>) {
             other => panic!("unexpected: {other:?}"),
         }
     }
-    assert_eq!(grouping.refusal.is_none(), reports.is_empty());
+    assert_eq!(grouping.failure.is_none(), reports.is_empty());
     (bindings, reports)
 }
 
@@ -40,7 +40,7 @@ fn members_wait_for_their_group_and_for_each_other() {
     assert!(fixture.step().is_none());
     fixture.pod(&member("second", 600));
     assert_eq!(grouping(&mut fixture).0.len(), 2);
-    assert_eq!((fixture.milli_cpu("a"), fixture.milli_cpu("b"), fixture.core.queue.count(Place::Gated)), (600, 600, 1));
+    assert_eq!((fixture.milli_cpu("a"), fixture.milli_cpu("b"), fixture.core.queue.count(State::Gated)), (600, 600, 1));
     fixture.pod(&member("third", 100));
     fixture.binding();
 }
@@ -80,7 +80,7 @@ fn those_beyond_the_count_do_not_hold_the_others_up() {
 }
 
 #[test]
-fn pods_are_evicted_only_if_that_seats_the_gang() {
+fn pods_are_evicted_only_if_the_gang_then_fits() {
     let mut fixture = fixture(&["a", "b"], 2);
     let (low, high) = (on(&pod("low", 900, 0), "a"), on(&pod("high", 900, 99), "b"));
     [&low, &high, &member("x", 600), &member("y", 600)].into_iter().for_each(|pod| fixture.pod(pod));
@@ -102,8 +102,8 @@ fn a_member_whose_binding_failed_completes_the_gang_later() {
     let mut fixture = fixture(&["a", "b"], 2);
     ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 600)));
     let (bindings, _) = grouping(&mut fixture);
-    fixture.core.bound(&bindings[0], fixture.now);
-    fixture.core.not_bound(&bindings[1], false, fixture.now);
+    fixture.core.binding_succeeded(&bindings[0], fixture.now);
+    fixture.core.binding_failed(&bindings[1], false, fixture.now);
     fixture.now += 2 * SECOND;
     assert_eq!(grouping(&mut fixture).0[0].pod.name, bindings[1].pod.name);
 }
@@ -187,11 +187,11 @@ fn a_gang_that_loses_its_quorum_keeps_nothing() {
 }
 
 #[test]
-fn a_member_that_backs_off_is_not_dragged_along() {
+fn a_member_in_backoff_is_not_scheduled_early() {
     let mut fixture = fixture(&["a", "b"], 2);
     ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 600)));
     let (bindings, _) = grouping(&mut fixture);
-    bindings.iter().for_each(|binding| fixture.core.not_bound(binding, false, fixture.now));
+    bindings.iter().for_each(|binding| fixture.core.binding_failed(binding, false, fixture.now));
     fixture.pod(&member("z", 100));
     assert!(matches!(fixture.step(), Some(Effect::Group(turn)) if turn.effects.is_empty()));
     fixture.now += 2 * SECOND;
@@ -200,8 +200,8 @@ fn a_member_that_backs_off_is_not_dragged_along() {
 
 #[test]
 fn nobody_is_bound_unless_extenders_take_enough() {
-    let only = |node: &str| Choice::Nodes([(node.into(), 0)].into());
-    let bound_after = |second: Choice| {
+    let only = |node: &str| FilterResponse::Nodes([(node.into(), 0)].into());
+    let bound_after = |second: FilterResponse| {
         let mut fixture = fixture(&["a", "b", "c"], 2);
         fixture.core.extenders = vec![crate::extender::ExtenderConfig::default()];
         ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 100)));
@@ -209,16 +209,16 @@ fn nobody_is_bound_unless_extenders_take_enough() {
         fixture.core.handle_group_responses(exchange, vec![only("c"), second], Vec::new(), fixture.now);
         (
             String::from_iter(grouping(&mut fixture).0.iter().map(|binding| &*binding.node)),
-            fixture.core.queue.count(Place::Backoff),
+            fixture.core.queue.count(State::Backoff),
         )
     };
     assert_eq!(bound_after(only("c")), ("cc".into(), 0));
-    assert_eq!(bound_after(Choice::Unfit([].into())), (String::new(), 0));
-    assert_eq!(bound_after(Choice::Failed("down".into())), (String::new(), 1));
+    assert_eq!(bound_after(FilterResponse::Unfit([].into())), (String::new(), 0));
+    assert_eq!(bound_after(FilterResponse::Failed("down".into())), (String::new(), 1));
 }
 
 #[test]
-fn the_nodes_that_an_earlier_scheduler_has_promised_are_kept() {
+fn nominations_of_an_earlier_scheduler_are_kept() {
     let mut fixture = fixture(&["a", "b"], 2);
     for (name, node) in [("x", "a"), ("y", "b")] {
         fixture.pod(&Arc::new(PodInfo { nominated_node: node.into(), ..(*member(name, 600)).clone() }));
@@ -232,9 +232,10 @@ fn extenders_are_shown_the_node_that_another_member_has_left_free() {
         let mut fixture = fixture(&["a", "b"], 2);
         fixture.core.extenders = vec![crate::extender::ExtenderConfig::default()];
         ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 600)));
-        let pin = |asked: &FilterRequest| {
-            let own = asked.candidates.iter().filter(|node| ***node == *wanted[usize::from(&*asked.pod.name == "y")]);
-            Choice::Nodes(own.map(|node| (node.clone(), 0)).collect())
+        let pin = |request: &FilterRequest| {
+            let own =
+                request.candidates.iter().filter(|node| ***node == *wanted[usize::from(&*request.pod.name == "y")]);
+            FilterResponse::Nodes(own.map(|node| (node.clone(), 0)).collect())
         };
         while let Some(Effect::CallGroupExtenders(exchange)) = fixture.step() {
             let choices = exchange.filter_requests.iter().map(pin).collect();
@@ -332,16 +333,16 @@ fn members_that_share_a_claim_need_room_where_its_volume_will_be() {
 }
 
 #[test]
-fn a_member_that_has_gone_counts_with_those_it_was_seated_with_but_not_with_its_replacement() {
+fn a_former_member_counts_with_its_original_gang_but_not_with_its_replacement() {
     for is_replaced in [true, false] {
         let mut fixture = fixture(&["a", "b"], 2);
         ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 600)));
         let (mut bindings, _) = grouping(&mut fixture);
-        fixture.core.bound(&bindings[0], fixture.now);
+        fixture.core.binding_succeeded(&bindings[0], fixture.now);
         fixture.pod(&member("z", if is_replaced { 600 } else { 2_000 }));
         fixture.core.pod_deleted(&bindings[0].pod, fixture.now);
         bindings.extend(grouping(&mut fixture).0);
-        fixture.core.bound(bindings.last().expect("somebody is seated"), fixture.now);
+        fixture.core.binding_succeeded(bindings.last().expect("somebody is seated"), fixture.now);
         assert_eq!(matches!(fixture.step(), Some(Effect::Scheduled(_))), !is_replaced);
     }
 }
@@ -352,7 +353,7 @@ fn the_group_status_is_written_at_quorum_and_retried() {
     ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 600)));
     for binding in grouping(&mut fixture).0 {
         assert!(fixture.step().is_none());
-        fixture.core.bound(&binding, fixture.now);
+        fixture.core.binding_succeeded(&binding, fixture.now);
     }
     let Some(Effect::Scheduled(group)) = fixture.step() else { panic!("expected the group to be told") };
     fixture.core.group_status_failed(&group, fixture.now);

@@ -61,7 +61,7 @@ fn pods_that_wait_for_their_volumes_count_in_their_zones() {
 }
 
 #[test]
-fn a_node_that_the_provisioner_gives_back_is_chosen_anew() {
+fn a_pod_is_rescheduled_when_the_provisioner_rejects_its_node() {
     let mut fixture = fixture();
     replica(&mut fixture, "x");
     let first = selected_node(&mut fixture);
@@ -110,7 +110,7 @@ fn a_zone_that_loses_its_last_node_holds_nobody_back() {
 }
 
 #[test]
-fn a_pod_whose_volume_is_being_made_is_not_decided_on_again() {
+fn a_pod_keeps_its_node_while_its_volume_is_provisioned() {
     let mut fixture = fixture();
     let pods = ["x", "y", "z"].map(|name| replica(&mut fixture, name));
     let nodes = [(); 3].map(|()| selected_node(&mut fixture));
@@ -125,7 +125,7 @@ fn a_pod_whose_volume_is_being_made_is_not_decided_on_again() {
 }
 
 #[test]
-fn a_pod_whose_claim_is_gone_or_cannot_be_written_lets_go() {
+fn a_missing_or_unwritable_pvc_releases_the_node() {
     let mut fixture = fixture();
     replica(&mut fixture, "x");
     let Some(Effect::BindVolumes(selection)) = fixture.step() else { panic!("expected a selection") };

@@ -1,4 +1,4 @@
-//! DoNotSchedule: no domain may exceed the emptiest by more than maxSkew.
+//! The `DoNotSchedule` filter: no domain may have over `maxSkew` more matching pods than the domain with the fewest.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::result_cache::CachedCounts;
 /// The number of matching pods in each domain, per constraint.
 ///
 /// Invariant: `min` is the minimum of `counts`, and is updated whenever a count changes.
-pub struct Domains<'a> {
+pub struct SpreadFilter<'a> {
     cycle: Cycle<'a>,
     constraints: Vec<SpreadConstraint>,
     domains: Vec<Counts>,
@@ -24,7 +24,7 @@ struct Counts {
     counts: BTreeMap<Box<str>, i64>,
     min: i64,
     /// 1 if the incoming pod matches the selector itself.
-    own: i64,
+    self_match: i64,
 }
 
 impl Counts {
@@ -37,39 +37,41 @@ impl Counts {
         }
     }
 
-    fn settle(&mut self) {
+    fn update_min(&mut self) {
         self.min = self.counts.values().copied().min().unwrap_or(0);
     }
 }
 
-impl<'a> Domains<'a> {
+impl<'a> SpreadFilter<'a> {
     pub fn new(cycle: Cycle<'a>, constraints: Vec<SpreadConstraint>) -> Self {
-        let counts =
-            |of: &SpreadConstraint| Counts { own: of.selector.matches(&cycle.pod.labels).into(), ..Counts::default() };
+        let counts = |of: &SpreadConstraint| Counts {
+            self_match: of.selector.matches(&cycle.pod.labels).into(),
+            ..Counts::default()
+        };
         let mut domains: Vec<Counts> = constraints.iter().map(counts).collect();
         for node in cycle.snapshot.nodes().iter().filter(|n| has_all_keys(&constraints, &n.labels)) {
             for (constraint, domain) in constraints.iter().zip(&mut domains) {
                 if let Some(value) = node.labels.get(&constraint.topology_key)
-                    && constraint.includes(cycle.pod, node)
+                    && constraint.includes_node(cycle.pod, node)
                 {
                     domain.add(value, constraint.count(cycle.pod, node));
                 }
             }
         }
-        domains.iter_mut().for_each(Counts::settle);
-        Domains { cycle, constraints, domains }
+        domains.iter_mut().for_each(Counts::update_min);
+        SpreadFilter { cycle, constraints, domains }
     }
 
     /// Updates the cached counts of an equivalent pod. Returns `None` if the constraints have changed, as default ones
     /// do with the pod's Services or owner.
-    pub fn from_cache(cycle: Cycle<'a>, constraints: &[SpreadConstraint], kept: CachedCounts<'a>) -> Option<Self> {
-        let (counted, domains) = *kept.sums.downcast::<(Vec<SpreadConstraint>, Vec<Counts>)>().ok()?;
+    pub fn from_cache(cycle: Cycle<'a>, constraints: &[SpreadConstraint], cached: CachedCounts<'a>) -> Option<Self> {
+        let (counted, domains) = *cached.sums.downcast::<(Vec<SpreadConstraint>, Vec<Counts>)>().ok()?;
         if counted != constraints {
             return None;
         }
-        let mut domains = Domains { cycle, constraints: counted, domains };
-        for moved in kept.moves {
-            domains.update_with_pod(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
+        let mut domains = SpreadFilter { cycle, constraints: counted, domains };
+        for change in cached.pod_changes {
+            domains.update_with_pod(&change.pod, &cycle.snapshot.nodes()[change.at], change.delta());
         }
         Some(domains)
     }
@@ -82,16 +84,16 @@ impl<'a> Domains<'a> {
         for (constraint, domain) in self.constraints.iter().zip(&mut self.domains) {
             if let Some(value) = node.labels.get(&constraint.topology_key)
                 && constraint.covers(pod, other)
-                && constraint.includes(pod, node)
+                && constraint.includes_node(pod, node)
             {
                 domain.add(value, delta);
-                domain.settle();
+                domain.update_min();
             }
         }
     }
 }
 
-impl Filter for Domains<'_> {
+impl Filter for SpreadFilter<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         for (constraint, domain) in self.constraints.iter().zip(&self.domains) {
             let Some(value) = node.labels.get(&constraint.topology_key) else {
@@ -101,7 +103,7 @@ impl Filter for Domains<'_> {
             let too_few = (domain.counts.len() as i64) < constraint.min_domains;
             let least = if too_few { 0 } else { domain.min };
             let here = domain.counts.get(value).copied().unwrap_or(0);
-            if here + domain.own - least > constraint.max_skew {
+            if here + domain.self_match - least > constraint.max_skew {
                 return Err(Rejection::unschedulable("node(s) didn't match pod topology spread constraints"));
             }
         }
@@ -116,7 +118,7 @@ impl Filter for Domains<'_> {
         self.update_with_pod(pod, node, -1);
     }
 
-    fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new((self.constraints, self.domains)))
     }
 }

@@ -12,19 +12,19 @@ use crate::pod_index::NodeCounts;
 use crate::result_cache::CachedCounts;
 
 /// The number of matching pods in each domain, per constraint, across all nodes.
-pub struct Members {
+pub struct DomainCounts {
     constraints: Vec<SpreadConstraint>,
-    /// Nodes without all topology keys do not count.
-    strict: bool,
-    /// Empty for hostnames: those are counted node by node when scoring.
+    /// Whether nodes that lack any of the topology keys are ignored.
+    requires_all_keys: bool,
+    /// One map per constraint. It is empty for the hostname key, whose pods are counted on each node during scoring.
     counts: Vec<HashMap<Box<str>, i64>>,
 }
 
-impl Members {
-    pub fn new(cycle: Cycle<'_>, constraints: Vec<SpreadConstraint>, strict: bool) -> Self {
+impl DomainCounts {
+    pub fn new(cycle: Cycle<'_>, constraints: Vec<SpreadConstraint>, requires_all_keys: bool) -> Self {
         let counts = constraints.iter().map(|_| HashMap::new()).collect();
-        let mut members = Members { constraints, strict, counts };
-        for node in cycle.snapshot.among(members.hosts(cycle)) {
+        let mut members = DomainCounts { constraints, requires_all_keys, counts };
+        for node in cycle.snapshot.nodes_in(members.nodes_with_matches(cycle)) {
             members.add(cycle.pod, node, |constraint| constraint.count(cycle.pod, node));
         }
         members
@@ -32,39 +32,39 @@ impl Members {
 
     /// Updates the cached counts of an equivalent pod. Returns `None` if the constraints have changed, as default ones
     /// do with the pod's Services or owner.
-    pub fn from_cache(cycle: Cycle<'_>, constraints: &[SpreadConstraint], kept: CachedCounts<'_>) -> Option<Self> {
-        let mut members = *kept.sums.downcast::<Members>().ok()?;
+    pub fn from_cache(cycle: Cycle<'_>, constraints: &[SpreadConstraint], cached: CachedCounts<'_>) -> Option<Self> {
+        let mut members = *cached.sums.downcast::<DomainCounts>().ok()?;
         if members.constraints != constraints {
             return None;
         }
-        for moved in kept.moves {
+        for change in cached.pod_changes {
             let one = |constraint: &SpreadConstraint| {
-                if constraint.covers(cycle.pod, &moved.pod) { moved.delta() } else { 0 }
+                if constraint.covers(cycle.pod, &change.pod) { change.delta() } else { 0 }
             };
-            members.add(cycle.pod, &cycle.snapshot.nodes()[moved.at], one);
+            members.add(cycle.pod, &cycle.snapshot.nodes()[change.at], one);
         }
         Some(members)
     }
 
     /// Returns the nodes that may have matching pods, if all constraints have the same selector, as the default ones
     /// do.
-    fn hosts<'a>(&self, cycle: Cycle<'a>) -> Option<&'a NodeCounts> {
+    fn nodes_with_matches<'a>(&self, cycle: Cycle<'a>) -> Option<&'a NodeCounts> {
         let selector = &self.constraints.first()?.selector;
         let agree = self.constraints.iter().all(|constraint| constraint.selector == *selector);
         cycle.snapshot.pod_index().selected(&cycle.pod.namespace, selector).filter(|_| agree)
     }
 
-    fn qualifies(&self, node: &NodeInfo) -> bool {
-        !self.strict || has_all_keys(&self.constraints, &node.labels)
+    fn is_counted(&self, node: &NodeInfo) -> bool {
+        !self.requires_all_keys || has_all_keys(&self.constraints, &node.labels)
     }
 
     fn add(&mut self, pod: &PodInfo, node: &NodeInfo, count: impl Fn(&SpreadConstraint) -> i64) {
-        if !self.qualifies(node) {
+        if !self.is_counted(node) {
             return;
         }
         for (constraint, counts) in self.constraints.iter().zip(&mut self.counts) {
             let more = if is_hostname(constraint) { 0 } else { count(constraint) };
-            if more == 0 || !constraint.includes(pod, node) {
+            if more == 0 || !constraint.includes_node(pod, node) {
                 continue;
             }
             let value = node.labels.get(&constraint.topology_key).unwrap_or_default();
@@ -76,9 +76,9 @@ impl Members {
     }
 }
 
-pub struct Spread<'a> {
+pub struct SpreadScorer<'a> {
     cycle: Cycle<'a>,
-    members: Members,
+    members: DomainCounts,
     hosts: Option<&'a NodeCounts>,
     /// One weight per constraint. It grows with the number of domains, so that a few large domains do not outweigh many
     /// small ones.
@@ -87,9 +87,9 @@ pub struct Spread<'a> {
     ignored: BTreeSet<Arc<str>>,
 }
 
-impl<'a> Spread<'a> {
-    pub fn new(cycle: Cycle<'a>, members: Members, feasible: &[&NodeInfo]) -> Self {
-        let (scored, ignored): (Vec<&NodeInfo>, Vec<&NodeInfo>) = feasible.iter().partition(|n| members.qualifies(n));
+impl<'a> SpreadScorer<'a> {
+    pub fn new(cycle: Cycle<'a>, members: DomainCounts, feasible: &[&NodeInfo]) -> Self {
+        let (scored, ignored): (Vec<&NodeInfo>, Vec<&NodeInfo>) = feasible.iter().partition(|n| members.is_counted(n));
         let weight = |constraint: &SpreadConstraint| {
             let values = scored.iter().map(|n| n.labels.get(&constraint.topology_key).unwrap_or_default());
             // `collect` would first sort the values of all nodes.
@@ -99,9 +99,9 @@ impl<'a> Spread<'a> {
             ((size + 2) as f64).ln()
         };
         let weights = members.constraints.iter().map(weight).collect();
-        Spread {
+        SpreadScorer {
             cycle,
-            hosts: members.hosts(cycle),
+            hosts: members.nodes_with_matches(cycle),
             members,
             weights,
             ignored: ignored.into_iter().map(|n| n.name.clone()).collect(),
@@ -113,13 +113,13 @@ fn is_hostname(constraint: &SpreadConstraint) -> bool {
     &*constraint.topology_key == HOSTNAME_LABEL
 }
 
-impl Score for Spread<'_> {
+impl Score for SpreadScorer<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
         if self.ignored.contains(&node.name) {
             return 0;
         }
         let mut score = 0.0;
-        let Members { constraints, counts, .. } = &self.members;
+        let DomainCounts { constraints, counts, .. } = &self.members;
         for ((constraint, counts), weight) in constraints.iter().zip(counts).zip(&self.weights) {
             let Some(value) = node.labels.get(&constraint.topology_key) else { continue };
             let count = match is_hostname(constraint) {
@@ -145,7 +145,7 @@ impl Score for Spread<'_> {
         }
     }
 
-    fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new(self.members))
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps a pod away from nodes that have no room for its new limited volumes.
+//! Rejects nodes that lack the disk space for a pod's new size-limited local volumes.
 //!
-//! A node's room is what it reports, less the volumes that have no image file yet. The kubelet checks again before it
-//! allocates one.
+//! A node's free space is what it reports, minus the volumes whose backing file does not exist yet. The kubelet checks
+//! again before it allocates one.
 
 use std::collections::HashMap;
 
@@ -21,20 +21,22 @@ pub(super) struct LocalCapacity<'a> {
     promised: HashMap<(&'a str, &'a str), u64>,
 }
 
-/// Returns the directory and the size of a PVC's image, if its class is limited.
-fn image<'a>(claim: &PersistentVolumeClaim, class: &'a StorageClass) -> Option<(&'a str, u64)> {
+/// Returns the directory and size of a PVC's backing file, if its StorageClass provisions size-limited volumes.
+fn backing_file<'a>(claim: &PersistentVolumeClaim, class: &'a StorageClass) -> Option<(&'a str, u64)> {
     (class.provisioner == limited::PROVISIONER).then_some(())?;
     Some((parent_directory(class), limited::image_bytes(local_volumes::request(claim)?)))
 }
 
 impl<'a> LocalCapacity<'a> {
-    /// Returns `None` if none of the pod's unbound PVCs needs room. One with a selected node is already counted there.
+    /// Returns `None` if none of the pod's unbound PVCs needs space. A PVC with a selected node is already counted
+    /// there.
     pub fn new(
         snapshot: &'a Snapshot,
         claims: impl Iterator<Item = (&'a PersistentVolumeClaim, &'a StorageClass)>,
     ) -> Option<Self> {
         let claims = claims.filter(|(claim, _)| selected_node(claim).is_none());
-        let wanted = claims.filter_map(|(claim, class)| image(claim, class).map(|(dir, bytes)| (claim, dir, bytes)));
+        let wanted =
+            claims.filter_map(|(claim, class)| backing_file(claim, class).map(|(dir, bytes)| (claim, dir, bytes)));
         let wanted = Some(Vec::from_iter(wanted)).filter(|all| !all.is_empty())?;
         let (storage, mut promised) = (&snapshot.storage, HashMap::new());
         let provisioned = storage.volumes.values().filter_map(|volume| {
@@ -43,7 +45,8 @@ impl<'a> LocalCapacity<'a> {
                 .find_map(|(_, dir, _)| limited::promised(volume, dir).map(|(node, bytes)| (node, *dir, bytes)))
         });
         let selected = storage.claims.values().filter(|claim| volume_name(claim).is_empty()).filter_map(|claim| {
-            let (node, (dir, bytes)) = (selected_node(claim)?, image(claim, storage.classes.get(class_of(claim))?)?);
+            let (node, (dir, bytes)) =
+                (selected_node(claim)?, backing_file(claim, storage.classes.get(class_of(claim))?)?);
             let has_volume = storage.volumes.contains_key(&*format!("pvc-{}", claim.metadata.uid.as_ref()?));
             (!has_volume).then_some((node, dir, bytes))
         });

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use api::volumes::class_of;
 use serde_json::Value;
 
-use super::{Args, NAME, PodVolumes, UnboundClaim, VolumeBinding, bytes};
+use super::{Args, NAME, PodVolumes, UnboundClaim, VolumeBinding, requested_bytes};
 use crate::event::Event;
 use crate::extension_point::Point;
 use crate::framework::{Cycle, Plugin, PreFilter, Score};
@@ -43,10 +43,10 @@ impl Plugin for ScoringVolumeBinding {
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        let needs =
-            PodVolumes::new(&cycle.snapshot.storage, cycle.pod).ok().filter(|needs| !needs.waiting.is_empty())?;
-        let pools = needs.waiting.iter().map(|waiting| pools(cycle.snapshot, waiting)).collect();
-        Some(Box::new(Utilization { shape: &self.shape, needs, pools }))
+        let volumes =
+            PodVolumes::new(&cycle.snapshot.storage, cycle.pod).ok().filter(|volumes| !volumes.waiting.is_empty())?;
+        let pools = volumes.waiting.iter().map(|waiting| pools(cycle.snapshot, waiting)).collect();
+        Some(Box::new(UtilizationScorer { shape: &self.shape, volumes, pools }))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -59,7 +59,7 @@ type Pool<'a> = (&'a Selector, i64);
 
 /// Returns the pools in which a PVC can be provisioned.
 fn pools<'a>(snapshot: &'a Snapshot, waiting: &UnboundClaim<'_>) -> Vec<Pool<'a>> {
-    let requested = bytes(waiting.claim);
+    let requested = requested_bytes(waiting.claim);
     let reported = snapshot.storage.capacities.iter().filter(|_| waiting.room.is_some());
     let fitting = reported.filter(|(_, it)| *it.class == *class_of(waiting.claim) && it.largest >= requested);
     fitting
@@ -67,29 +67,29 @@ fn pools<'a>(snapshot: &'a Snapshot, waiting: &UnboundClaim<'_>) -> Vec<Pool<'a>
         .collect()
 }
 
-struct Utilization<'a> {
+struct UtilizationScorer<'a> {
     shape: &'a [ShapePoint],
-    needs: PodVolumes<'a>,
-    /// One list for each PVC in `needs.waiting`.
+    volumes: PodVolumes<'a>,
+    /// One list for each PVC in `volumes.waiting`.
     pools: Vec<Vec<Pool<'a>>>,
 }
 
-impl Score for Utilization<'_> {
+impl Score for UtilizationScorer<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
-        let matches = self.needs.matches(node).unwrap_or_default();
+        let matches = self.volumes.matches(node).unwrap_or_default();
         // The requested and the available bytes of each StorageClass.
         let mut classes = BTreeMap::<&str, (i128, i128)>::new();
         for (claim, volume) in &matches {
             let size = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
             let (requested, available) = classes.entry(class_of(claim)).or_default();
-            *requested += i128::from(bytes(claim).unwrap_or(0));
+            *requested += i128::from(requested_bytes(claim).unwrap_or(0));
             *available += i128::from(size.map_or(0, quantity::value));
         }
-        for (waiting, pools) in self.needs.waiting.iter().zip(&self.pools).filter(|_| matches.is_empty()) {
+        for (waiting, pools) in self.volumes.waiting.iter().zip(&self.pools).filter(|_| matches.is_empty()) {
             let near = pools.iter().filter(|(nodes, _)| nodes.matches(&node.labels));
             let Some(largest) = near.map(|(_, bytes)| *bytes).max() else { continue };
             let (requested, available) = classes.entry(class_of(waiting.claim)).or_default();
-            *requested += i128::from(bytes(waiting.claim).unwrap_or(0));
+            *requested += i128::from(requested_bytes(waiting.claim).unwrap_or(0));
             *available = i128::from(largest).max(*available);
         }
         let percent = |&(requested, available): &(i128, i128)| {
