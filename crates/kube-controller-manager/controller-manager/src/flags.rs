@@ -359,13 +359,13 @@ impl Flags {
     /// Defaults the root CA bundle to `certificates`. Without a bundle, no pod that mounts a ServiceAccount token could
     /// start.
     #[must_use]
-    pub fn with_default_root_ca(self, certificates: &[impl AsRef<[u8]>]) -> Self {
+    pub(crate) fn with_default_root_ca(self, certificates: &[impl AsRef<[u8]>]) -> Self {
         let bundle: String = certificates.iter().map(|der| pki::request::in_pem(der.as_ref())).collect();
         Self { root_ca: self.root_ca.or(Some(bundle)), ..self }
     }
 
     /// Whether `--controllers` enables a controller. Its first explicit mention wins over `*`.
-    pub fn enables(&self, name: &str, alias: &str) -> bool {
+    pub(crate) fn enables(&self, name: &str, alias: &str) -> bool {
         let mut enabled = false;
         for entry in &self.args.controllers {
             match entry.strip_prefix('-') {

@@ -163,7 +163,7 @@ impl Manager {
 
 impl Standby<'_> {
     /// Returns a token that is cancelled when this standby must be replaced.
-    pub fn term(&self) -> CancellationToken {
+    pub(crate) fn term(&self) -> CancellationToken {
         self.term.clone()
     }
 

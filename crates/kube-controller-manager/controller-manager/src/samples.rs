@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_counter_without_a_suffix_is_typed_and_its_labels_are_escaped_once() {
         let registry = daemon::metrics::Metrics::default();
-        Samples::register(&registry).take(&SLICE_CHANGES.of(1).with("chosen", "a\"b"));
+        Samples::register(&registry).record(&SLICE_CHANGES.of(1).with("chosen", "a\"b"));
         let text = registry.encode();
         assert!(text.contains(r#"endpoint_slice_controller_changes{chosen="a\"b"} 1"#), "{text}");
         assert!(text.contains("# TYPE endpoint_slice_controller_changes counter"), "{text}");

@@ -24,7 +24,7 @@ impl Signer {
         signer.sign(&json!({})).map(|_| signer)
     }
 
-    pub fn sign<C: Serialize>(&self, claims: &C) -> Result<String, Error> {
+    pub(crate) fn sign<C: Serialize>(&self, claims: &C) -> Result<String, Error> {
         let json = serde_json::to_vec(claims).map_err(|error| Error::Sign(error.into()))?;
         self.key.sign(None, &json).map_err(|error| Error::Sign(error.to_string().into()))
     }

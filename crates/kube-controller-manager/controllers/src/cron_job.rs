@@ -93,7 +93,7 @@ fn split_time_zone(spec: &CronJobSpec) -> (Option<&str>, &str) {
 }
 
 /// Returns the Job name for a scheduled time, which ends in the minutes since the epoch.
-pub fn job_name(cron_job: &CronJob, scheduled: Timestamp) -> String {
+fn job_name(cron_job: &CronJob, scheduled: Timestamp) -> String {
     format!("{}-{}", cron_job.name(), scheduled.as_second() / 60)
 }
 

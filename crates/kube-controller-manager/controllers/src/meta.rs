@@ -66,7 +66,7 @@ impl<K: Metadata<Ty = ObjectMeta>> Meta for K {
 }
 
 /// Returns the owner reference that makes `owner` the controller of an object.
-pub fn controller_reference<K: Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
+pub(crate) fn controller_reference<K: Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::API_VERSION.to_owned(),
         kind: K::KIND.to_owned(),
@@ -82,12 +82,12 @@ pub fn time(now: jiff::Timestamp) -> Time {
     Time(jiff::Timestamp::from_second(now.as_second()).expect("a valid timestamp without its fraction is valid"))
 }
 
-pub fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {
+pub(crate) fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {
     start.checked_add(jiff::SignedDuration::from_secs(seconds)).unwrap_or(jiff::Timestamp::MAX)
 }
 
 /// Returns `None` for zero, for counters that the API omits when they are zero.
-pub fn nonzero(count: i32) -> Option<i32> {
+pub(crate) fn nonzero(count: i32) -> Option<i32> {
     (count != 0).then_some(count)
 }
 

@@ -20,7 +20,7 @@ use crate::metrics::NODE_EVICTIONS;
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
-pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
+const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";

@@ -211,11 +211,11 @@ impl Op {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: None })
     }
 
-    pub fn update_status<K: Object + Serialize>(object: &K) -> Self {
+    pub(crate) fn update_status<K: Object + Serialize>(object: &K) -> Self {
         Self::update_subresource(object, "status")
     }
 
-    pub fn update_subresource<K: Object + Serialize>(object: &K, sub: &'static str) -> Self {
+    pub(crate) fn update_subresource<K: Object + Serialize>(object: &K, sub: &'static str) -> Self {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: Some(sub) })
     }
 
@@ -286,18 +286,18 @@ impl Op {
         self
     }
 
-    pub fn with_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+    pub(crate) fn with_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
         self.samples.extend(samples);
         self
     }
 
-    pub fn with_failure_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+    pub(crate) fn with_failure_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
         self.failure_samples.extend(samples);
         self
     }
 
     /// Records `attempt` in any case, and `failure` if the write fails.
-    pub fn record_attempt(self, attempt: Sample, failure: Sample) -> Self {
+    pub(crate) fn record_attempt(self, attempt: Sample, failure: Sample) -> Self {
         self.with_samples([attempt.clone()]).with_failure_samples([attempt, failure])
     }
 
@@ -332,7 +332,7 @@ impl Op {
     }
 
     /// Replaces the finalizers, with UID and resourceVersion preconditions.
-    pub fn set_finalizers<K: Object>(object: &K, finalizers: &[String]) -> Self {
+    pub(crate) fn set_finalizers<K: Object>(object: &K, finalizers: &[String]) -> Self {
         let meta = object.metadata();
         let patch = json!({"metadata": {
             "uid": meta.uid, "resourceVersion": meta.resource_version, "finalizers": finalizers,
@@ -377,7 +377,7 @@ impl From<Op> for Plan {
 
 impl Plan {
     /// A plan that makes the write if it is `due`, and otherwise requests a sync for that time.
-    pub fn when_due(due: jiff::Timestamp, now: jiff::Timestamp, op: impl FnOnce() -> Op) -> Self {
+    pub(crate) fn when_due(due: jiff::Timestamp, now: jiff::Timestamp, op: impl FnOnce() -> Op) -> Self {
         let mut plan = Self::default();
         if due > now {
             plan.requeue_at(due, now)

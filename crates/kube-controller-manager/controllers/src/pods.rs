@@ -46,11 +46,11 @@ pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
-pub fn is_failed(pod: &Pod) -> bool {
+pub(crate) fn is_failed(pod: &Pod) -> bool {
     phase(pod) == "Failed"
 }
 
-pub fn is_succeeded(pod: &Pod) -> bool {
+pub(crate) fn is_succeeded(pod: &Pod) -> bool {
     phase(pod) == "Succeeded"
 }
 
@@ -82,12 +82,12 @@ pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|condition| condition.status == "True")
 }
 
-pub fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
+pub(crate) fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
     condition(pod, "Ready").filter(|ready| ready.status == "True")?.last_transition_time.as_ref().map(|time| time.0)
 }
 
 /// When a ready pod becomes (or became) available; `None` while it is not ready.
-pub fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp> {
+fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp> {
     if !is_ready(pod) {
         return None;
     }
@@ -102,7 +102,7 @@ pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> 
 }
 
 /// Requeues for when the next ready pod becomes available.
-pub fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
+pub(crate) fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
     let times = pods.iter().filter_map(|pod| available_at(pod, min_ready_seconds));
     times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
@@ -132,7 +132,7 @@ pub fn restarts(pod: &Pod) -> (i32, i32) {
 }
 
 /// Builds a pod from a template, with `owner` as its controller.
-pub fn from_template<O: Object>(template: &PodTemplateSpec, owner: &O) -> Pod {
+pub(crate) fn from_template<O: Object>(template: &PodTemplateSpec, owner: &O) -> Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     Pod {
         metadata: ObjectMeta {
@@ -166,7 +166,7 @@ pub fn delete(pod: &Pod, owner: &impl Object) -> Op {
 /// Sorts the pods to delete first: unscheduled before scheduled, Pending before Unknown before Running, unready before
 /// ready, lower deletion cost, more related pods on the same node, ready for a shorter time (by powers of two), more
 /// restarts, and newer before older.
-pub fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) -> Ordering {
+pub(crate) fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) -> Ordering {
     let ((a, rank_a), (b, rank_b)) = (a, b);
     node_name(a)
         .is_empty()
@@ -182,7 +182,7 @@ pub fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) 
         .then_with(|| a.uid().cmp(b.uid()))
 }
 
-pub fn phase_rank(pod: &Pod) -> u8 {
+pub(crate) fn phase_rank(pod: &Pod) -> u8 {
     match phase(pod) {
         "Unknown" => 1,
         "Running" => 2,

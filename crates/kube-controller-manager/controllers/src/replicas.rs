@@ -13,7 +13,7 @@ use crate::selector::{self, Labels};
 use crate::{pods, rejected_pods};
 
 /// At most this many pods are created or deleted for one set at a time.
-pub const BURST_REPLICAS: usize = 500;
+pub(crate) const BURST_REPLICAS: usize = 500;
 
 /// The pod counts for the status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct Counts {
 }
 
 /// The common fields of a ReplicaSet and a ReplicationController.
-pub struct ReplicaSpec<'a, O> {
+pub(crate) struct ReplicaSpec<'a, O> {
     pub owner: &'a O,
     pub replicas: i32,
     pub min_ready_seconds: i32,
@@ -90,7 +90,7 @@ impl<O: Object + Serialize> ReplicaSpec<'_, O> {
 }
 
 /// Omits finished pods, which are neither adopted nor released. Adopting one would delete it with the set.
-pub fn claimable(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
+pub(crate) fn claimable(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     all.iter().filter(|pod| !pods::is_terminal(pod)).cloned().collect()
 }
 

@@ -82,7 +82,7 @@ fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
     })
 }
 
-pub fn has_admin_access(claim: &ResourceClaim) -> bool {
+pub(crate) fn has_admin_access(claim: &ResourceClaim) -> bool {
     let mut requests = api::devices::requests(claim).iter();
     requests.any(|request| request.exactly.as_ref().is_some_and(|exactly| exactly.admin_access == Some(true)))
 }

@@ -24,7 +24,7 @@ pub struct Ensured {
     pub op: Option<Op>,
 }
 
-pub fn template_data(template: &PodTemplateSpec) -> Value {
+fn template_data(template: &PodTemplateSpec) -> Value {
     let mut template = codec::to_value(template).expect("a template has string keys only");
     template["$patch"] = Value::from("replace");
     json!({"spec": {"template": template}})
@@ -35,7 +35,7 @@ pub fn number(revision: &ControllerRevision) -> i64 {
 }
 
 /// Decodes a revision's pod template.
-pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
+pub(crate) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.0.get("spec")?.get("template")?.clone();
     template.as_object_mut()?.remove("$patch");
     codec::from_value(&template).ok()
@@ -122,6 +122,6 @@ pub fn clean_up(
 }
 
 /// Returns the `controller-revision-hash` label that the pods of a revision have.
-pub fn hash_of(revision: &ControllerRevision) -> &str {
+pub(crate) fn hash_of(revision: &ControllerRevision) -> &str {
     revision.label(HASH_LABEL).unwrap_or_default()
 }

@@ -36,7 +36,7 @@ pub fn contains(labels: Option<&Labels>, wanted: &Labels) -> bool {
 }
 
 /// Formats a selector as Go prints it in upstream's Events.
-pub fn go_string(selector: Option<&LabelSelector>) -> String {
+pub(crate) fn go_string(selector: Option<&LabelSelector>) -> String {
     let Some(selector) = selector else { return "nil".to_owned() };
     let labels = selector.match_labels.iter().flatten().map(|(key, value)| format!("{key}: {value},"));
     let terms = selector.match_expressions.iter().flatten().map(|term| {

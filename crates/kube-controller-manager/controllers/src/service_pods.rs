@@ -11,10 +11,10 @@ use crate::meta::Meta;
 use crate::pods;
 use crate::selector::{self, Labels};
 
-pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 /// The time of the change that caused the last write. kube-proxy measures its programming latency from it:
 /// https://kubernetes.io/docs/reference/labels-annotations-taints/#endpoints-kubernetes-io-last-change-trigger-time
-pub const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+pub(crate) const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// A Service port, resolved to the target port of one pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,7 +42,7 @@ pub fn is_headless(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref()) == Some("None")
 }
 
-pub fn publishes_not_ready(service: &Service) -> bool {
+pub(crate) fn publishes_not_ready(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.publish_not_ready_addresses) == Some(true)
 }
 
@@ -58,11 +58,11 @@ pub fn canonical(ip: &str) -> String {
 }
 
 /// Whether the pod has an IP and has not finished.
-pub fn has_endpoint(pod: &Pod, include_terminating: bool) -> bool {
+pub(crate) fn has_endpoint(pod: &Pod, include_terminating: bool) -> bool {
     !pods::is_terminal(pod) && !addresses(pod).is_empty() && (include_terminating || !pod.deleting())
 }
 
-pub fn target_ref(pod: &Pod) -> ObjectReference {
+pub(crate) fn target_ref(pod: &Pod) -> ObjectReference {
     ObjectReference {
         kind: Some("Pod".into()),
         namespace: pod.meta().namespace.clone(),
@@ -73,7 +73,10 @@ pub fn target_ref(pod: &Pod) -> ObjectReference {
 }
 
 /// Returns the creation time of a `new` Service, or else the earliest readiness change of the `turned` pods.
-pub fn trigger_time<'a>(new: Option<&Service>, changed_pods: impl Iterator<Item = &'a Pod>) -> Option<Timestamp> {
+pub(crate) fn trigger_time<'a>(
+    new: Option<&Service>,
+    changed_pods: impl Iterator<Item = &'a Pod>,
+) -> Option<Timestamp> {
     let transitions = changed_pods.filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
     let service_created = new.and_then(|service| service.meta().creation_timestamp.as_ref());
     // Pods that were ready before their Service existed would inflate the latency.
@@ -81,7 +84,7 @@ pub fn trigger_time<'a>(new: Option<&Service>, changed_pods: impl Iterator<Item 
 }
 
 /// Sets the annotation. `None` removes it, so that an earlier change is not measured again.
-pub fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
+pub(crate) fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
     let mut annotations = metadata.annotations.take().unwrap_or_default();
     annotations.remove(LAST_CHANGE);
     annotations.extend(time.map(|time| (LAST_CHANGE.to_owned(), time.to_string())));

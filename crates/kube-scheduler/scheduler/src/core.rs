@@ -94,18 +94,18 @@ impl Core {
 
     /// Records the decisions about pods that have the recording annotation.
     #[must_use]
-    pub fn with_records(mut self, records: Option<Records>) -> Self {
+    pub(crate) fn with_records(mut self, records: Option<Records>) -> Self {
         self.algorithm.records = records;
         self
     }
 
     #[must_use]
-    pub fn with_groups(self, groups: Option<Groups>) -> Self {
+    pub(crate) fn with_groups(self, groups: Option<Groups>) -> Self {
         Core { groups, ..self }
     }
 
     /// Whether PodGroups are enabled.
-    pub fn has_pod_groups(&self) -> bool {
+    pub(crate) fn has_pod_groups(&self) -> bool {
         self.groups.is_some()
     }
 
@@ -142,7 +142,7 @@ impl Core {
     }
 
     /// Returns the numbers of nodes, of assumed or bound pods, and of assumed pods.
-    pub fn cache_sizes(&self) -> (usize, usize, usize) {
+    pub(crate) fn cache_sizes(&self) -> (usize, usize, usize) {
         (self.snapshot.nodes().len(), self.cache.pod_count(), self.cache.assumed_count())
     }
 

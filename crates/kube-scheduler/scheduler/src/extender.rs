@@ -116,16 +116,16 @@ impl ExtenderConfig {
     }
 
     /// Returns the managed resources with `ignoredByScheduler`, which nodes need not have.
-    pub fn ignored_resources(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn ignored_resources(&self) -> impl Iterator<Item = &str> {
         self.managed_resources.iter().filter(|resource| resource.ignored_by_scheduler).map(|resource| &*resource.name)
     }
 
-    pub fn is_interested(&self, pod: &PodInfo) -> bool {
+    pub(crate) fn is_interested(&self, pod: &PodInfo) -> bool {
         let managed = &self.managed_resources;
         managed.is_empty() || managed.iter().any(|resource| pod.requests.exact.scalars.contains_key(&*resource.name))
     }
 
-    pub fn preempts_for(&self, pod: &PodInfo) -> bool {
+    pub(crate) fn preempts_for(&self, pod: &PodInfo) -> bool {
         !self.preempt_verb.is_empty() && self.is_interested(pod)
     }
 
@@ -215,7 +215,7 @@ impl Extenders {
     /// Wraps each extender's client in `fence`, so that a scheduler that has lost its Lease cannot bind through an
     /// extender.
     #[must_use]
-    pub fn map_clients(&self, fence: impl Fn(Client) -> Client) -> Self {
+    pub(crate) fn map_clients(&self, fence: impl Fn(Client) -> Client) -> Self {
         let all = self.all.iter().map(|(config, client)| (config.clone(), fence(client.clone()))).collect();
         Self { client: self.client.clone(), all }
     }
@@ -227,7 +227,7 @@ impl Extenders {
     }
 
     /// Calls `filter` and then `prioritize` on every extender that is interested in the pod.
-    pub async fn filter_nodes(&self, request: &FilterRequest) -> FilterResponse {
+    pub(crate) async fn filter_nodes(&self, request: &FilterRequest) -> FilterResponse {
         self.filter_and_prioritize(request).await.unwrap_or_else(|error| FilterResponse::Failed(format!("{error:#}")))
     }
 

@@ -144,51 +144,56 @@ impl Metrics {
         }
     }
 
-    pub fn record_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
+    pub(crate) fn record_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
         let labels = [("result", result.to_owned()), ("profile", profile.to_owned())];
         self.attempts.get_or_create(&labels).inc();
         self.attempt_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn record_group_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
+    pub(crate) fn record_group_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
         let labels = [("profile", profile.to_owned()), ("result", result.to_owned())];
         self.group_attempts.get_or_create(&labels).inc();
         self.group_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn record_group_algorithm(&self, elapsed: Duration) {
+    pub(crate) fn record_group_algorithm(&self, elapsed: Duration) {
         self.group_algorithm.observe(elapsed.as_secs_f64());
     }
 
-    pub fn record_permit_wait(&self, result: &str, waited: Duration) {
+    pub(crate) fn record_permit_wait(&self, result: &str, waited: Duration) {
         self.permit_wait.get_or_create(&[("result", result.to_owned())]).observe(waited.as_secs_f64());
     }
 
     /// Runs and times a plugin's queueing hint, and returns its result.
-    pub fn time_hint(&self, plugin: &'static str, event: &'static str, ask: impl Fn(&'static str) -> bool) -> bool {
+    pub(crate) fn time_hint(
+        &self,
+        plugin: &'static str,
+        event: &'static str,
+        ask: impl Fn(&'static str) -> bool,
+    ) -> bool {
         let (begun, requeues) = (Instant::now(), ask(plugin));
         let labels = [("event", event), ("hint", if requeues { "Queue" } else { "QueueSkip" }), ("plugin", plugin)];
         self.hint_duration.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
         requeues
     }
 
-    pub fn record_claim_creation(&self, succeeded: bool) {
+    pub(crate) fn record_claim_creation(&self, succeeded: bool) {
         self.claim_creations
             .get_or_create(&[("status", if succeeded { "success" } else { "failure" }.to_owned())])
             .inc();
     }
 
-    pub fn record_device_wait(&self, profile: &str, driver: &str, status: &str, waited: Duration) {
+    pub(crate) fn record_device_wait(&self, profile: &str, driver: &str, status: &str, waited: Duration) {
         let labels = [("driver", driver.to_owned()), ("profile", profile.to_owned()), ("status", status.to_owned())];
         self.device_waits.get_or_create(&labels).inc();
         self.device_wait_duration.get_or_create(&labels).observe(waited.as_secs_f64());
     }
 
-    pub fn record_algorithm(&self, elapsed: Duration) {
+    pub(crate) fn record_algorithm(&self, elapsed: Duration) {
         self.algorithm_duration.observe(elapsed.as_secs_f64());
     }
 
-    pub fn record_extension_point(&self, point: &str, status: &str, profile: &str, elapsed: Duration) {
+    pub(crate) fn record_extension_point(&self, point: &str, status: &str, profile: &str, elapsed: Duration) {
         let labels = [("extension_point", point), ("profile", profile), ("status", status)];
         self.point_duration
             .get_or_create(&labels.map(|(name, value)| (name, value.to_owned())))
@@ -196,7 +201,7 @@ impl Metrics {
     }
 
     /// Returns the callback that times the stages of a scheduling cycle that starts now.
-    pub fn stage_timer(&self, profile: &str, times_plugins: bool) -> impl FnMut(Stage) + use<'_> {
+    pub(crate) fn stage_timer(&self, profile: &str, times_plugins: bool) -> impl FnMut(Stage) + use<'_> {
         let mut run = PluginRun { extension_point: "", plugin: "", profile: profile.to_owned() };
         let [mut point_begun, mut plugin_begun] = [Instant::now(); 2];
         move |Stage { point, plugin, status }| {
@@ -221,26 +226,26 @@ impl Metrics {
     }
 
     /// Returns the event handling histograms of a kind, for additions, updates and deletions.
-    pub fn event_histograms(&self, kind: &str) -> [Histogram; 3] {
+    pub(crate) fn event_histograms(&self, kind: &str) -> [Histogram; 3] {
         ["Add", "Update", "Delete"]
             .map(|how| self.event_duration.get_or_create_owned(&[("event", format!("{kind}{how}"))]))
     }
 
-    pub fn running_tasks_gauge(&self) -> Gauge {
+    pub(crate) fn running_tasks_gauge(&self) -> Gauge {
         self.tasks.get_or_create_owned(&[("operation", "binding".to_owned())])
     }
 
-    pub fn record_volume_error(&self) {
+    pub(crate) fn record_volume_error(&self) {
         self.volume_errors.get_or_create(&[("operation", "bind".to_owned())]).inc();
     }
 
-    pub fn record_eviction(&self, all: bool, elapsed: Duration) {
+    pub(crate) fn record_eviction(&self, all: bool, elapsed: Duration) {
         let labels = [("result", if all { "success" } else { "error" }.to_owned())];
         self.evictions.get_or_create(&labels).inc();
         self.eviction_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn record_scheduled(&self, popped: &Popped, now: Instant) {
+    pub(crate) fn record_scheduled(&self, popped: &Popped, now: Instant) {
         self.after_flush.inc_by(popped.was_flushed.into());
         self.attempts_per_pod.observe(f64::from(popped.attempts));
         let attempts =
@@ -248,7 +253,7 @@ impl Metrics {
         self.sli_duration.get_or_create(&attempts).observe((now - popped.since).as_secs_f64());
     }
 
-    pub fn record_preemption(&self, victims: usize) {
+    pub(crate) fn record_preemption(&self, victims: usize) {
         self.preemption_attempts.inc();
         if victims > 0 {
             self.preemption_victims.observe(victims as f64);
@@ -256,7 +261,7 @@ impl Metrics {
     }
 
     /// Counts pods that entered a queue because of `event`.
-    pub fn record_incoming(&self, event: &str, queue_gauges: &[State]) {
+    pub(crate) fn record_incoming(&self, event: &str, queue_gauges: &[State]) {
         for place in queue_gauges {
             // Upstream has a separate `gated` label only in `scheduler_pending_pods`.
             let place = if *place == State::Gated { State::Unschedulable } else { *place };
@@ -265,7 +270,7 @@ impl Metrics {
         }
     }
 
-    pub fn update_queue_gauges(&self, queue: &mut Queue) {
+    pub(crate) fn update_queue_gauges(&self, queue: &mut Queue) {
         queue.unreported_moves.drain(..).for_each(|(event, place)| self.record_incoming(event, &[place]));
         for (place, gauge) in &self.queue_gauges {
             gauge.set(queue.count(*place) as i64);

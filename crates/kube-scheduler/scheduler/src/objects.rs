@@ -211,7 +211,7 @@ workload!(apps::ReplicaSet, LabelSelector, Selector::new);
 workload!(apps::StatefulSet, LabelSelector, Selector::new);
 
 #[derive(Clone, Debug)]
-pub struct DisruptionBudget(pub Budget);
+pub(crate) struct DisruptionBudget(pub Budget);
 
 impl Reduced for DisruptionBudget {
     type Kind = PodDisruptionBudget;
@@ -225,7 +225,7 @@ impl Reduced for DisruptionBudget {
 
 /// An object that is kept unchanged.
 #[derive(Clone, Debug)]
-pub struct Whole<K>(pub Arc<K>);
+pub(crate) struct Whole<K>(pub Arc<K>);
 
 impl<K: Metadata<Ty = ObjectMeta> + DeserializeOwned + Clone + Debug + Send + Sync + 'static> Reduced for Whole<K> {
     type Kind = K;

@@ -64,7 +64,7 @@ fn append_samples(mut pod: Pod, families: &mut [String; 2]) {
             };
             let _ = writeln!(
                 family,
-                r#"{metric}{{{whose},resource="{resource}",scheduler="{scheduler}",unit="{unit}"}} {value}"#
+                r#"{metric}{{{pod_labels},resource="{resource}",scheduler="{scheduler}",unit="{unit}"}} {value}"#
             );
         }
     }

@@ -19,7 +19,7 @@ use crate::slots::Slots;
 use active::{Active, ActiveKey};
 
 /// The default time after which an unschedulable pod is retried without a queueing hint.
-pub const UNSCHEDULABLE_FLUSH: Duration = Duration::from_secs(5 * 60);
+const UNSCHEDULABLE_FLUSH: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
@@ -128,7 +128,7 @@ impl Queue {
     }
 
     /// Sets how long a pod stays unschedulable without a queueing hint. The minimum is a second, to avoid a busy loop.
-    pub fn set_flush_period(&mut self, period: Duration) {
+    pub(crate) fn set_flush_period(&mut self, period: Duration) {
         self.flush = Some(period.max(Duration::from_secs(1)));
     }
 
@@ -252,7 +252,7 @@ impl Queue {
     }
 
     /// Records the pod's preemption victims, until its next attempt.
-    pub fn record_victims(&mut self, uid: &str, victims: &[Arc<PodInfo>]) {
+    pub(crate) fn record_victims(&mut self, uid: &str, victims: &[Arc<PodInfo>]) {
         if let Some(entry) = self.entries.get_mut(uid) {
             entry.victims = victims.iter().map(|victim| victim.uid.clone()).collect();
         }
@@ -272,7 +272,7 @@ impl Queue {
     }
 
     /// Retries an unschedulable pod without a queueing hint. A pod in flight is retried if its attempt fails.
-    pub fn force_retry(&mut self, uid: &str, now: Instant) {
+    pub(crate) fn force_retry(&mut self, uid: &str, now: Instant) {
         match self.entries.get_mut(uid) {
             Some(entry) if entry.state == State::InFlight => entry.is_outdated = true,
             Some(entry) if entry.state == State::Unschedulable => drop(self.retry(uid, now)),
@@ -281,20 +281,20 @@ impl Queue {
     }
 
     /// Whether the pod is in flight, or backing off after an error.
-    pub fn is_in_flight_or_after_error(&self, uid: &str) -> bool {
+    pub(crate) fn is_in_flight_or_after_error(&self, uid: &str) -> bool {
         self.entries
             .get(uid)
             .is_some_and(|it| it.state == State::InFlight || (it.state == State::Backoff && it.failed_with_error))
     }
 
     /// Whether the arrival of a pod could make any unschedulable pod schedulable.
-    pub fn has_pods_waiting_for_pods(&self) -> bool {
+    pub(crate) fn has_pods_waiting_for_pods(&self) -> bool {
         self.waiting_for_pods > 0
     }
 
     /// Requeues the unschedulable pods for which `should_retry` is true, given their plugins and victims. Returns where
     /// each went.
-    pub fn retry_matching(
+    pub(crate) fn retry_matching(
         &mut self,
         now: Instant,
         mut should_retry: impl FnMut(&PodInfo, &[&'static str], &[Box<str>]) -> bool,
@@ -346,7 +346,7 @@ impl Queue {
     }
 
     /// Returns each unschedulable pod with the plugins that rejected it.
-    pub fn unschedulable_plugins(&self) -> impl Iterator<Item = (&PodInfo, &[&'static str])> {
+    pub(crate) fn unschedulable_plugins(&self) -> impl Iterator<Item = (&PodInfo, &[&'static str])> {
         self.unschedulable.iter().map(|(_, _, uid)| &self.entries[uid]).map(|e| (&*e.pod, &e.plugins[..]))
     }
 

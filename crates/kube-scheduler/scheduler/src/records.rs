@@ -26,7 +26,7 @@ pub struct Records {
 
 impl Records {
     /// Queues a record for writing. Returns false if the rate limit is reached or the queue is full.
-    pub fn try_record(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
+    pub(crate) fn try_record(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
         let rate_limit_time = self.rate_limit_time.max(now) + MIN_INTERVAL;
         if rate_limit_time > now + MIN_INTERVAL * BURST {
             return false;

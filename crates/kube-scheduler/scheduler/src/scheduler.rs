@@ -49,7 +49,7 @@ impl Shared {
     }
 
     /// Records that all informers have synced.
-    pub fn set_synced(&self) {
+    pub(crate) fn set_synced(&self) {
         self.synced.store(true, Ordering::Release);
     }
 

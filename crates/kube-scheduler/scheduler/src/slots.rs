@@ -52,7 +52,7 @@ impl Slots {
         MAX_WRITES.saturating_sub(self.in_use)
     }
 
-    pub fn has_slot_for(&self, namespace: &str) -> bool {
+    pub(crate) fn has_slot_for(&self, namespace: &str) -> bool {
         self.by_namespace
             .get(namespace)
             .map_or(self.free() > 0, |start_times| start_times.len() < self.namespace_limit())
@@ -63,7 +63,7 @@ impl Slots {
     }
 
     /// Whether a namespace has no free slot and a slow write, so that the pods of others may go first.
-    pub fn is_blocked(&self, namespace: &str, now: Instant) -> bool {
+    pub(crate) fn is_blocked(&self, namespace: &str, now: Instant) -> bool {
         self.by_namespace.get(namespace).is_some_and(|start_times| start_times[0] + SLOW_WRITE <= now)
             && !self.has_slot_for(namespace)
     }

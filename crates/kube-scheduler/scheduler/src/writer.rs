@@ -91,7 +91,7 @@ impl Writer {
     }
 
     /// Sets `claimRef` on the chosen PVs, and the selected node on the PVCs that need provisioning.
-    pub async fn bind_volumes(&self, selection: &VolumeSelection) -> Result<(), String> {
+    pub(crate) async fn bind_volumes(&self, selection: &VolumeSelection) -> Result<(), String> {
         for (_, volume) in &selection.volumes {
             let core::PersistentVolume { metadata, spec, .. } = &**volume;
             let (name, claim) =

@@ -196,7 +196,9 @@ async fn start_with(api: &Api, extenders: &[ExtenderConfig]) -> Running {
     let informers = scheduler::informers::start(&client, &shared, features::Features::DEFAULT, &token);
     tokio::time::timeout(DEADLINE, informers.synced()).await.expect("synced");
     let extenders = Extenders::connect(extenders, client.clone()).expect("valid");
-    let writer = Arc::new(Writer::new(client, ["default-scheduler"].into_iter(), None).with_extenders(extenders));
+    let mut writer = Writer::new(client, ["default-scheduler"].into_iter(), None);
+    writer.extenders = extenders;
+    let writer = Arc::new(writer);
     let task = tokio::spawn(run(shared.clone(), writer, token.clone()));
     Running { token, task, shared }
 }

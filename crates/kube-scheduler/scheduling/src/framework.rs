@@ -21,7 +21,7 @@ use crate::snapshot::Snapshot;
 use attempt::Attempt;
 
 /// Scores, once normalized, lie between zero and this.
-pub const MAX_NODE_SCORE: i64 = 100;
+pub(crate) const MAX_NODE_SCORE: i64 = 100;
 
 /// The inputs of a scheduling cycle.
 #[derive(Clone, Copy)]
@@ -149,7 +149,7 @@ pub trait Plugin: Send + Sync {
 }
 
 /// Scales the scores so that the highest becomes [`MAX_NODE_SCORE`]. With `reverse`, the lowest raw score is the best.
-pub fn normalize_to_max(scores: &mut [i64], reverse: bool) {
+pub(crate) fn normalize_to_max(scores: &mut [i64], reverse: bool) {
     let max = scores.iter().copied().max().unwrap_or(0);
     for score in scores {
         let scaled = if max == 0 { 0 } else { *score * MAX_NODE_SCORE / max };

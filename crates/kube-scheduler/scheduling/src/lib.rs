@@ -26,7 +26,7 @@ pub mod quantity;
 pub mod record;
 mod rejection;
 pub mod resources;
-pub mod result_cache;
+mod result_cache;
 pub mod schedule;
 mod seed;
 pub mod selector;

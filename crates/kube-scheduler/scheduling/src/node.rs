@@ -14,9 +14,9 @@ use crate::pod::{PodInfo, normalized_image};
 use crate::resources::{PODS, Resources};
 use crate::taints::Taint;
 
-pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
-pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+const REGION_LABEL: &str = "topology.kubernetes.io/region";
+pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct NodeInfo {
@@ -75,7 +75,7 @@ impl NodeInfo {
     }
 
     /// Returns `node` with this node's pods.
-    pub fn with_node(&self, node: NodeInfo) -> NodeInfo {
+    pub(crate) fn with_node(&self, node: NodeInfo) -> NodeInfo {
         let NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, .. } = self.clone();
         NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, ..node }
     }

@@ -219,7 +219,7 @@ impl PodInfo {
     }
 
     /// Whether the two pods are equivalent to every filter that looks at one node.
-    pub fn has_same_requirements(&self, other: &PodInfo) -> bool {
+    pub(crate) fn has_same_requirements(&self, other: &PodInfo) -> bool {
         self.scheduler_name == other.scheduler_name
             && self.priority == other.priority
             && self.requests == other.requests
@@ -230,7 +230,7 @@ impl PodInfo {
     }
 
     /// Whether the two pods are equivalent to the plugins that count pods across nodes, too.
-    pub fn is_equivalent(&self, other: &PodInfo) -> bool {
+    pub(crate) fn is_equivalent(&self, other: &PodInfo) -> bool {
         self.has_same_requirements(other)
             && self.namespace == other.namespace
             && self.labels == other.labels

@@ -163,7 +163,7 @@ impl Profile {
         self.plugins_at(Point::Filter)
     }
 
-    pub fn post_filters(&self) -> impl Iterator<Item = &NamedPlugin> {
+    pub(crate) fn post_filters(&self) -> impl Iterator<Item = &NamedPlugin> {
         self.plugins_at(Point::PostFilter)
     }
 

@@ -60,7 +60,7 @@ pub(crate) mod tests {
     use crate::testing::{node, pod, sized};
 
     /// Returns the outcomes for several seeds, and checks that replaying each record gives the same.
-    pub fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
+    pub(crate) fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
         let one = |seed| {
             let outcome = describe(&schedule(&Profile::default(), snapshot, pod, seed).outcome);
             let record = Record { outcome, seed, is_shared: false, pod: pod.clone(), snapshot: snapshot.clone() };

@@ -66,7 +66,7 @@ impl Resources {
     }
 
     /// Subtracts `part` from a sum. A sum that has saturated is inexact, and is recomputed from `rest`.
-    pub fn subtract<'a>(&mut self, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
+    pub(crate) fn subtract<'a>(&mut self, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
         let amounts = [&self.milli_cpu, &self.memory, &self.ephemeral_storage].into_iter().chain(self.scalars.values());
         if amounts.max() == Some(&i64::MAX) {
             *self = Self::default();
@@ -76,7 +76,7 @@ impl Resources {
         self.scalars.retain(|_, amount| *amount != 0);
     }
 
-    pub fn raise_to(&mut self, other: &Resources) {
+    fn raise_to(&mut self, other: &Resources) {
         self.combine(other, i64::max);
     }
 

@@ -129,7 +129,7 @@ impl<V: PartialEq, T> ByNode<V, T> {
 
 impl ByNode<u64, i64> {
     #[inline]
-    pub fn get_or_compute(&mut self, at: usize, version: u64, find: impl FnOnce() -> i64) -> i64 {
+    pub(crate) fn get_or_compute(&mut self, at: usize, version: u64, find: impl FnOnce() -> i64) -> i64 {
         self.get(at, version).copied().unwrap_or_else(|| {
             let found = find();
             self.put(at, version, found);

@@ -92,7 +92,7 @@ impl Selector {
     }
 
     /// Returns the selector that matches what both match.
-    pub fn intersect(self, other: &Selector) -> Self {
+    pub(crate) fn intersect(self, other: &Selector) -> Self {
         let mut requirements = self.requirements.into_vec();
         requirements.extend(other.requirements.iter().cloned());
         Selector { requirements: requirements.into() }
@@ -144,7 +144,7 @@ impl NodeTerm {
     }
 
     /// Removes `matchFields`. Returns `None` if the term had nothing else.
-    pub fn without_fields(self) -> Option<Self> {
+    pub(crate) fn without_fields(self) -> Option<Self> {
         (self.fields.is_empty() || !self.expressions.is_empty()).then(|| Self { fields: Box::default(), ..self })
     }
 

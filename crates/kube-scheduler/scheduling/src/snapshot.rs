@@ -35,7 +35,7 @@ pub struct PodChange {
 
 impl PodChange {
     /// Returns 1 for an addition and -1 for a removal.
-    pub fn delta(&self) -> i64 {
+    pub(crate) fn delta(&self) -> i64 {
         if self.is_addition { 1 } else { -1 }
     }
 }
@@ -114,12 +114,12 @@ impl Snapshot {
     }
 
     /// Returns the node's index in [`Snapshot::nodes`].
-    pub fn node_index(&self, name: &str) -> Option<usize> {
+    pub(crate) fn node_index(&self, name: &str) -> Option<usize> {
         self.index.get(name).copied()
     }
 
     /// Returns the indexes of all nodes, round-robin by zone.
-    pub fn zone_order(&self) -> &[u32] {
+    pub(crate) fn zone_order(&self) -> &[u32] {
         self.order.get_or_init(|| interleave_zones(&self.nodes))
     }
 
@@ -150,12 +150,12 @@ impl Snapshot {
         self.clock
     }
 
-    pub fn pod_change_count(&self) -> u64 {
+    pub(crate) fn pod_change_count(&self) -> u64 {
         self.moved
     }
 
     /// Returns the pod changes after the first `moved`, or `None` if they are no longer kept.
-    pub fn pod_changes_since(&self, moved: u64) -> Option<vec_deque::Iter<'_, PodChange>> {
+    pub(crate) fn pod_changes_since(&self, moved: u64) -> Option<vec_deque::Iter<'_, PodChange>> {
         let missed = usize::try_from(self.moved.checked_sub(moved)?).ok()?;
         let known = self.pod_changes.len().checked_sub(missed)?;
         Some(self.pod_changes.range(known..))
@@ -198,12 +198,12 @@ impl Snapshot {
         &mut self.budgets
     }
 
-    pub fn budgets_version(&self) -> u64 {
+    pub(crate) fn budgets_version(&self) -> u64 {
         self.budgets_version
     }
 
     /// On how many nodes an image is present.
-    pub fn nodes_with_image(&self, image: &str) -> usize {
+    pub(crate) fn nodes_with_image(&self, image: &str) -> usize {
         self.images.get(image).copied().unwrap_or(0)
     }
 

@@ -108,7 +108,7 @@ impl Toleration {
     }
 
     /// Whether it applies to PreferNoSchedule taints.
-    pub fn applies_to_prefer_no_schedule(&self) -> bool {
+    pub(crate) fn applies_to_prefer_no_schedule(&self) -> bool {
         self.effect.is_none_or(|e| e == Effect::PreferNoSchedule)
     }
 }

@@ -126,7 +126,9 @@ pub fn victims_for_static_pods<'a>(
 
 fn shares_a_port<'a>(pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> bool {
     let wanted = PodInfo::new(pod).host_ports;
-    others.flat_map(|other| PodInfo::new(other).host_ports).any(|taken| wanted.iter().any(|port| port.clashes(&taken)))
+    others
+        .flat_map(|other| PodInfo::new(other).host_ports)
+        .any(|taken| wanted.iter().any(|port| port.conflicts_with(&taken)))
 }
 
 pub(crate) fn fits<'a>(

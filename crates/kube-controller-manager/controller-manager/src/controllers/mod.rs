@@ -298,7 +298,7 @@ pub fn built(work: WorkQueue, workers: usize, controller: impl Controller) -> Bu
 }
 
 /// Builds a controller that needs only [`Controller::plan`]. `plan` returns `None` if there is nothing to do.
-pub fn from_fn(
+pub(crate) fn from_fn(
     work: WorkQueue,
     workers: usize,
     plan: impl Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static,

@@ -67,7 +67,7 @@ impl CurrentUsage {
         }
     }
 
-    pub fn ratio(self, goal: MetricGoal) -> f64 {
+    pub(crate) fn ratio(self, goal: MetricGoal) -> f64 {
         match goal {
             MetricGoal::Utilization(percent) => self.percent as f64 / percent.max(1) as f64,
             MetricGoal::Average(average) => self.average as f64 / average.max(1) as f64,
@@ -83,7 +83,7 @@ pub(super) fn to_milli(value: f64) -> i128 {
 
 /// The relative deviation above and below the target that causes no scaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Tolerance {
+pub(crate) struct Tolerance {
     pub up: f64,
     pub down: f64,
 }

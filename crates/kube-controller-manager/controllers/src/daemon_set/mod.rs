@@ -23,7 +23,7 @@ mod update;
 
 const BURST_REPLICAS: usize = 250;
 /// The maximum delay before a failed pod is replaced. The delay starts at 1 s and doubles.
-pub const MAX_FAILED_POD_BACKOFF: Duration = Duration::from_secs(15 * 60);
+const MAX_FAILED_POD_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 pub struct Observed<'a> {
     pub set: &'a DaemonSet,

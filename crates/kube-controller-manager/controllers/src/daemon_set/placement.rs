@@ -12,14 +12,14 @@ use crate::{node_match, pods};
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Eligibility {
+pub(crate) struct Eligibility {
     /// A pod should be started here.
     pub should_run: bool,
     /// An existing pod may stay. A NoSchedule taint prevents new pods but does not evict running ones.
     pub should_continue: bool,
 }
 
-pub fn eligibility(set: &DaemonSet, node: &Node) -> Eligibility {
+pub(crate) fn eligibility(set: &DaemonSet, node: &Node) -> Eligibility {
     let no = Eligibility { should_run: false, should_continue: false };
     let Some(spec) = set.spec.template.spec.as_ref() else { return no };
     let elsewhere = spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && name != node.name());
@@ -65,7 +65,7 @@ fn with_default_tolerations(spec: &PodSpec) -> Vec<Toleration> {
     tolerations
 }
 
-pub fn pod_for(set: &DaemonSet, node: &str, hash: &str) -> Pod {
+pub(crate) fn pod_for(set: &DaemonSet, node: &str, hash: &str) -> Pod {
     let template = set.spec.template.clone();
     let mut pod = pods::from_template(&template, set);
     let labels = pod.metadata.labels.get_or_insert_default();

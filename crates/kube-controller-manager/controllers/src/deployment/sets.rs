@@ -16,11 +16,11 @@ pub const REVISION: &str = "deployment.kubernetes.io/revision";
 pub const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
 pub const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
-pub const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
+pub(crate) const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// Annotations that belong to one object and are never copied to another.
-pub const NOT_COPIED: [&str; 6] = [
+pub(crate) const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISION_HISTORY,
@@ -57,7 +57,7 @@ pub fn split(deployment: &Deployment, owned: &[Arc<ReplicaSet>]) -> (Option<Repl
     (new.map(|index| (**sets[index]).clone()), old.collect())
 }
 
-pub fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
+pub(crate) fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
     let Some((a, b)) = a.zip(b).filter(|(a, b)| !template::clearly_differ(a, b)) else { return false };
     if a.spec != b.spec {
         return template::same(&without_hash(a), &without_hash(b));
@@ -66,7 +66,7 @@ pub fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -
     template::same(&a, &b)
 }
 
-pub fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
+pub(crate) fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
     let mut template = template.clone();
     if let Some(labels) = template.metadata.as_mut().and_then(|meta| meta.labels.as_mut()) {
         labels.remove(POD_TEMPLATE_HASH);
@@ -229,7 +229,7 @@ fn append_to_history(annotations: &mut BTreeMap<String, String>, number: &str) {
 
 /// Sets the `desired-replicas` and `max-replicas` annotations, which reveal later scaling. Returns whether they
 /// changed.
-pub fn set_scale_annotations(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
+pub(crate) fn set_scale_annotations(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
     let annotations = set.metadata.annotations.get_or_insert_default();
     let desired = annotations.insert(DESIRED_REPLICAS.into(), desired.to_string()) != Some(desired.to_string());
     let max = annotations.insert(MAX_REPLICAS.into(), max.to_string()) != Some(max.to_string());

@@ -30,7 +30,7 @@ mod policy;
 #[cfg(test)]
 mod tests;
 
-pub const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
+pub(crate) const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
 pub struct Observed<'a> {
     pub job: &'a Job,

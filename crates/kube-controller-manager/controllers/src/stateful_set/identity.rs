@@ -22,7 +22,7 @@ pub fn ordinals(spec: &StatefulSetSpec) -> Range<i32> {
     start..start.saturating_add(spec.replicas.unwrap_or(1))
 }
 
-pub fn pod_name(set: &str, ordinal: i32) -> String {
+pub(crate) fn pod_name(set: &str, ordinal: i32) -> String {
     format!("{set}-{ordinal}")
 }
 

@@ -9,7 +9,7 @@ use super::{provision, release};
 use crate::meta::Meta;
 use crate::metrics::{ATTACH_DURATION, Metric, Sample, VOLUME_OPERATIONS};
 
-pub fn csi_plugin(driver: &str) -> String {
+pub(crate) fn csi_plugin(driver: &str) -> String {
     format!("kubernetes.io/csi:{driver}")
 }
 
@@ -36,7 +36,7 @@ pub fn deleting(volume: &PersistentVolume) -> Option<Sample> {
         .then(|| operation_sample(&VOLUME_OPERATIONS, "delete", by))
 }
 
-pub fn is_attached(of: &VolumeAttachment) -> bool {
+pub(crate) fn is_attached(of: &VolumeAttachment) -> bool {
     of.status.as_ref().is_some_and(|status| status.attached)
 }
 

@@ -13,7 +13,7 @@ use crate::plan::{Op, Plan, normal, reference, warning};
 pub(super) const PROVISIONER_ANNOTATIONS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
-pub fn waits_for_pod(class: &StorageClass) -> bool {
+pub(crate) fn waits_for_pod(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 

@@ -122,7 +122,7 @@ mod tests {
         let points = [Point::Reserve, Point::PreBind, Point::Bind, Point::PostBind];
         assert_eq!(
             [reserve, pre_bind, bind, post_bind].map(|all| all.len()),
-            points.map(|point| profile.at(point).count())
+            points.map(|point| profile.plugins_at(point).count())
         );
     }
 

@@ -110,7 +110,7 @@ impl<'a> PodClaims<'a> {
     }
 
     /// Calls `look` with these claims plus the one for extended resources that the pod would need on the node.
-    pub fn for_node<T>(&self, node: &NodeInfo, check: impl FnOnce(&PodClaims<'_>) -> T) -> Result<T, String> {
+    pub(crate) fn for_node<T>(&self, node: &NodeInfo, check: impl FnOnce(&PodClaims<'_>) -> T) -> Result<T, String> {
         let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
             return Ok(check(self));
         };
@@ -120,7 +120,7 @@ impl<'a> PodClaims<'a> {
     }
 
     /// Returns the step that releases the devices that an earlier attempt allocated for extended resources.
-    pub fn release_extended(&self) -> Option<Step> {
+    pub(crate) fn release_extended(&self) -> Option<Step> {
         release(self.extended.as_ref()?.known.filter(|known| known.allocation().is_some())?, self.pod)
     }
 
@@ -193,7 +193,7 @@ fn is_true(claim: &ResourceClaim, of: &DeviceRequestAllocationResult, condition:
 }
 
 impl Allocated<'_> {
-    pub fn is_available_on(&self, node: &NodeInfo) -> bool {
+    pub(crate) fn is_available_on(&self, node: &NodeInfo) -> bool {
         self.terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
     }
 

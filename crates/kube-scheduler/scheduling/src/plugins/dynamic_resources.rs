@@ -37,7 +37,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 }
 
 /// Returns how long a pod waits for the binding conditions of its devices.
-pub fn binding_timeout(args: &Value) -> Result<Duration, ArgsError> {
+pub(crate) fn binding_timeout(args: &Value) -> Result<Duration, ArgsError> {
     match duration("bindingTimeout", parse::<Args>(args)?.binding_timeout)? {
         Some(timeout) if timeout < Duration::from_secs(1) => {
             Err(ArgsError::Invalid("bindingTimeout: must be at least 1 second".into()))

@@ -101,7 +101,7 @@ fn obstacles((plugin, message): &Reason, pod: &PodInfo, node: &NodeInfo) -> Vec<
         "NodeUnschedulable" => obstacle("cordoned", "uncordon the node", UNCORDON),
         "NodePorts" => {
             let used = || node.pods.iter().flat_map(|other| &other.host_ports);
-            let taken = pod.host_ports.iter().filter(|port| used().any(|used| used.clashes(port)));
+            let taken = pod.host_ports.iter().filter(|port| used().any(|used| used.conflicts_with(port)));
             let ports = text::list(taken.map(|port| port.port));
             obstacle(&format!("hostPort {ports} is in use"), &format!("change or remove hostPort {ports}"), EDIT)
         }
@@ -151,7 +151,8 @@ fn marks_down(taint: &Taint) -> bool {
 }
 
 fn taints(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
-    let blocks = |taint: &&Taint| taint.effect.forbids() && !pod.tolerations.iter().any(|it| it.tolerates(taint));
+    let blocks =
+        |taint: &&Taint| taint.effect.prevents_scheduling() && !pod.tolerations.iter().any(|it| it.tolerates(taint));
     let (down, others): (Vec<_>, Vec<_>) = node.taints.iter().filter(blocks).partition(|taint| marks_down(taint));
     let mut all = Vec::from_iter(down.first().map(|_| obstacle("not Ready", "restore the node", RESTORE_NODE)));
     for Taint { key, value, effect } in others {

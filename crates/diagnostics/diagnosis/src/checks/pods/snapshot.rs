@@ -93,7 +93,7 @@ fn interacts(pod: &PodInfo, other: &PodInfo) -> bool {
     pod.pod_affinity.as_ref().is_some_and(|own| selects(&own.required, other) || selects(&own.anti_required, other))
         || other.pod_affinity.as_ref().is_some_and(|theirs| selects(&theirs.anti_required, pod))
         || pod.spread.iter().any(|constraint| constraint.hard && constraint.selector.matches(&other.labels))
-        || pod.host_ports.iter().any(|port| other.host_ports.iter().any(|used| used.clashes(port)))
+        || pod.host_ports.iter().any(|port| other.host_ports.iter().any(|used| used.conflicts_with(port)))
         || pod.claims.iter().any(|claim| other.claims.contains(claim))
         || (!pod.disks.is_empty() && !other.disks.is_empty())
 }
