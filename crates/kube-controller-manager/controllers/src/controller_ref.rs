@@ -3,39 +3,37 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{Metadata, Resource};
 use serde_json::json;
 
-use crate::meta::{Meta, controller_reference};
+use crate::meta::{Meta, Object, controller_reference};
 use crate::plan::{Guard, Op, PatchType, Target};
 use crate::pods::TRACKING_FINALIZER;
 use crate::selector::Labels;
 
 /// The objects that belong to the owner, and the patches that adopt or release objects.
-pub struct Claim<T> {
-    pub mine: Vec<Arc<T>>,
+pub struct Claimed<T> {
+    pub owned: Vec<Arc<T>>,
     pub ops: Vec<Op>,
 }
 
 /// Claims `candidates` for `owner`. Objects being adopted already count, so that a controller never creates a
 /// replacement for something it is about to own.
-pub fn claim<O, T>(owner: &O, candidates: &[Arc<T>], matches: impl Fn(Option<&Labels>) -> bool) -> Claim<T>
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-    T: Resource + Metadata<Ty = ObjectMeta>,
-{
-    let mut found = Claim { mine: Vec::new(), ops: Vec::new() };
+pub fn claim<O: Object, T: Object>(
+    owner: &O,
+    candidates: &[Arc<T>],
+    matches: impl Fn(Option<&Labels>) -> bool,
+) -> Claimed<T> {
+    let mut found = Claimed { owned: Vec::new(), ops: Vec::new() };
     for candidate in candidates {
         let matching = matches(candidate.meta().labels.as_ref());
         match candidate.controller() {
             Some(reference) if reference.uid != owner.uid() => {}
-            Some(_) if matching => found.mine.push(candidate.clone()),
+            Some(_) if matching => found.owned.push(candidate.clone()),
             Some(_) if !owner.deleting() => found.ops.push(release(owner, candidate.as_ref())),
             Some(_) => {}
             None if matching && !owner.deleting() && !candidate.deleting() => {
                 found.ops.push(adopt(owner, candidate.as_ref()));
-                found.mine.push(candidate.clone());
+                found.owned.push(candidate.clone());
             }
             None => {}
         }
@@ -43,11 +41,7 @@ where
     found
 }
 
-fn adopt<O, T>(owner: &O, object: &T) -> Op
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-    T: Resource + Metadata<Ty = ObjectMeta>,
-{
+fn adopt<O: Object, T: Object>(owner: &O, object: &T) -> Op {
     let mut patch = json!({"metadata": {"uid": object.meta().uid, "ownerReferences": [controller_reference(owner)]}});
     if O::KIND == "Job" {
         // With a stale cache, a repeated adoption would add the finalizer again, and the pod would be counted twice.
@@ -58,11 +52,7 @@ where
         .guarded(Guard::Alive { target: Target::of(owner), uid: owner.uid().to_owned() })
 }
 
-fn release<O, T>(owner: &O, object: &T) -> Op
-where
-    O: Metadata<Ty = ObjectMeta>,
-    T: Resource + Metadata<Ty = ObjectMeta>,
-{
+fn release<O: Object, T: Object>(owner: &O, object: &T) -> Op {
     let mut patch = json!({"metadata": {
         "uid": object.meta().uid,
         "ownerReferences": [{"$patch": "delete", "uid": owner.uid()}],

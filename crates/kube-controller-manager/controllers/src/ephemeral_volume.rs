@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{EPHEMERAL_CLAIMS, EPHEMERAL_ERRORS};
 use crate::plan::{Op, Plan, reference, warning};
+use crate::pods;
 
 /// The retry interval while a PVC of another owner has the name. Its deletion does not requeue the pod.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
@@ -19,16 +20,15 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
     if pod.deleting() {
         return plan;
     }
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    for volume in volumes.filter(|volume| volume.ephemeral.is_some()) {
+    for volume in pods::volumes(pod).filter(|volume| volume.ephemeral.is_some()) {
         let Some(name) = claim_of(pod, volume) else { continue };
         let failed =
             |why| warning(&reference(pod), "FailedBinding", format!("ephemeral volume {}: {why}", volume.name));
         match claim(&name) {
             None => {
                 let op = Op::create(&new_claim(pod, volume, name.clone()))
-                    .or_exists()
-                    .attempted(EPHEMERAL_CLAIMS.of(1), EPHEMERAL_ERRORS.of(1));
+                    .tolerate_exists()
+                    .record_attempt(EPHEMERAL_CLAIMS.of(1), EPHEMERAL_ERRORS.of(1));
                 plan.push(op.on_failure(failed(format!("create PVC {name}: {{error}}"))));
             }
             Some(found) if found.controlled_by(pod.uid()) => {}
@@ -69,7 +69,7 @@ mod tests {
     use crate::testing::{event_lines, line, object};
 
     #[test]
-    fn a_claim_for_each() {
+    fn each_ephemeral_volume_gets_a_pvc() {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"]}});
         let pod: Pod =
             object(json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u"}, "spec": {"containers": [],

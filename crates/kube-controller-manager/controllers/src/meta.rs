@@ -1,10 +1,15 @@
 //! Helpers for object metadata, owner references, timestamps and percentages.
 
+use k8s_openapi::Metadata;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use k8s_openapi::{Metadata, Resource};
 
-/// Read access that treats absent and empty alike, as the API does.
+/// A Kubernetes API type with standard object metadata.
+pub trait Object: Metadata<Ty = ObjectMeta> {}
+
+impl<K: Metadata<Ty = ObjectMeta>> Object for K {}
+
+/// Accessors for object metadata. An absent field reads as empty.
 pub trait Meta {
     fn meta(&self) -> &ObjectMeta;
 
@@ -44,7 +49,7 @@ pub trait Meta {
         self.meta().creation_timestamp.as_ref().map_or(jiff::Timestamp::UNIX_EPOCH, |time| time.0)
     }
 
-    /// The owner that manages this object, at most one.
+    /// Returns the owner reference with `controller: true`.
     fn controller(&self) -> Option<&OwnerReference> {
         self.meta().owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
     }
@@ -60,8 +65,8 @@ impl<K: Metadata<Ty = ObjectMeta>> Meta for K {
     }
 }
 
-/// The owner reference a controller puts on what it creates.
-pub fn controller_reference<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
+/// Returns the owner reference that makes `owner` the controller of an object.
+pub(crate) fn controller_reference<K: Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::API_VERSION.to_owned(),
         kind: K::KIND.to_owned(),
@@ -77,17 +82,12 @@ pub fn time(now: jiff::Timestamp) -> Time {
     Time(jiff::Timestamp::from_second(now.as_second()).expect("a valid timestamp without its fraction is valid"))
 }
 
-/// Seconds from `since` until `now`; negative when `since` lies ahead.
-pub fn seconds_since(since: jiff::Timestamp, now: jiff::Timestamp) -> f64 {
-    now.duration_since(since).as_secs_f64()
-}
-
-pub fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {
+pub(crate) fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {
     start.checked_add(jiff::SignedDuration::from_secs(seconds)).unwrap_or(jiff::Timestamp::MAX)
 }
 
 /// Returns `None` for zero, for counters that the API omits when they are zero.
-pub fn nonzero(count: i32) -> Option<i32> {
+pub(crate) fn nonzero(count: i32) -> Option<i32> {
     (count != 0).then_some(count)
 }
 

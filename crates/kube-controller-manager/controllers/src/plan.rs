@@ -9,13 +9,14 @@ use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
+use k8s_openapi::Resource;
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewSpec;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{Metadata, Resource};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::meta::Object;
 use crate::metrics::Sample;
 
 /// The group, version, kind and plural name of a resource.
@@ -53,7 +54,11 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn of<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn named<K: Resource>(namespace: Option<&str>, name: &str) -> Self {
+        Self { kind: Kind::of::<K>(), namespace: namespace.map(str::to_owned), name: name.to_owned() }
+    }
+
+    pub fn of<K: Object>(object: &K) -> Self {
         let meta = object.metadata();
         Self { kind: Kind::of::<K>(), namespace: meta.namespace.clone(), name: meta.name.clone().unwrap_or_default() }
     }
@@ -85,7 +90,7 @@ pub enum PatchType {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verb {
     Create(Value),
-    /// PUT; the object carries the `resourceVersion` it was planned from.
+    /// A PUT. The object has the `resourceVersion` that the plan was based on.
     Update {
         object: Value,
         subresource: Option<&'static str>,
@@ -118,7 +123,7 @@ pub enum Guard {
 }
 
 impl Guard {
-    pub fn unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn unchanged<K: Object>(object: &K) -> Self {
         Self::Unchanged {
             target: Target::of(object),
             version: object.metadata().resource_version.clone().unwrap_or_default(),
@@ -126,11 +131,8 @@ impl Guard {
     }
 
     /// Requires that no cluster-scoped object of this name exists.
-    pub fn no<K: Resource>(name: &str) -> Self {
-        Self::Absent {
-            target: Target { kind: Kind::of::<K>(), namespace: None, name: name.to_owned() },
-            uid: String::new(),
-        }
+    pub fn absent<K: Resource>(name: &str) -> Self {
+        Self::Absent { target: Target::named::<K>(None, name), uid: String::new() }
     }
 }
 
@@ -165,56 +167,55 @@ pub struct Op {
     /// Recorded instead of `samples` if the write fails.
     pub failure_samples: Vec<Sample>,
     pub guard: Option<Guard>,
-    /// A create that finds the object already there counts as done.
+    /// Whether a create counts as successful if the object already exists.
     pub exists_is_ok: bool,
     /// A conflict does not stop the rest of the plan.
-    pub stale_is_ok: bool,
+    pub conflict_is_ok: bool,
     /// If the write is rejected, only the plan's other writes to the same object are skipped.
     pub is_independent: bool,
     /// Like `is_independent`, but only for a denial by admission or authorization, or a 500. A conflict still shows
     /// that the plan is out of date.
     pub denied_is_ok: bool,
     /// The write is also skipped if a write to one of these objects was rejected.
-    pub needs: Vec<Target>,
+    pub depends_on: Vec<Target>,
     /// Consecutive writes with the same number are executed like a separate plan: a failure stops only them.
     pub sequence: u8,
     /// A hash of the update, which must not be sent twice in a row: see [`Op::unless_repeated`].
-    pub intent: Option<u64>,
+    pub update_hash: Option<u64>,
 }
 
 impl Op {
     pub(crate) fn new(target: Target, verb: Verb) -> Self {
-        let (events, samples) = (OpEvents::default(), Vec::new());
         Self {
             target,
             verb,
-            events,
-            samples,
+            events: OpEvents::default(),
+            samples: Vec::new(),
             failure_samples: Vec::new(),
             guard: None,
             exists_is_ok: false,
-            stale_is_ok: false,
+            conflict_is_ok: false,
             is_independent: false,
             denied_is_ok: false,
-            needs: Vec::new(),
+            depends_on: Vec::new(),
             sequence: 0,
-            intent: None,
+            update_hash: None,
         }
     }
 
-    pub fn create<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
+    pub fn create<K: Object + Serialize>(object: &K) -> Self {
         Self::new(Target::of(object), Verb::Create(to_value(object)))
     }
 
-    pub fn update<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
+    pub fn update<K: Object + Serialize>(object: &K) -> Self {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: None })
     }
 
-    pub fn update_status<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
-        Self::update_sub(object, "status")
+    pub(crate) fn update_status<K: Object + Serialize>(object: &K) -> Self {
+        Self::update_subresource(object, "status")
     }
 
-    pub fn update_sub<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K, sub: &'static str) -> Self {
+    pub(crate) fn update_subresource<K: Object + Serialize>(object: &K, sub: &'static str) -> Self {
         Self::new(Target::of(object), Verb::Update { object: to_value(object), subresource: Some(sub) })
     }
 
@@ -226,7 +227,7 @@ impl Op {
         Self::new(target, Verb::Patch { patch, kind, subresource: Some("status") })
     }
 
-    pub fn delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn delete<K: Object>(object: &K) -> Self {
         let uid = object.metadata().uid.clone();
         Self::new(
             Target::of(object),
@@ -235,7 +236,7 @@ impl Op {
     }
 
     /// Deletes with a resourceVersion precondition, for objects that a user may just have edited in order to keep them.
-    pub fn delete_unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+    pub fn delete_unchanged<K: Object>(object: &K) -> Self {
         let mut op = Self::delete(object);
         if let Verb::Delete { resource_version, .. } = &mut op.verb {
             resource_version.clone_from(&object.metadata().resource_version);
@@ -257,7 +258,7 @@ impl Op {
             seen.annotations.as_ref().and_then(|old| old.get(*key)).is_none_or(|old| *value != old)
         };
         new.as_object().into_iter().flatten().filter(is_set).for_each(|set| set.hash(&mut hasher));
-        self.intent = Some(hasher.finish());
+        self.update_hash = Some(hasher.finish());
         self
     }
 
@@ -268,7 +269,7 @@ impl Op {
         self
     }
 
-    pub fn grace(mut self, seconds: i64) -> Self {
+    pub fn grace_period(mut self, seconds: i64) -> Self {
         if let Verb::Delete { grace_period_seconds, .. } = &mut self.verb {
             *grace_period_seconds = Some(seconds);
         }
@@ -285,19 +286,19 @@ impl Op {
         self
     }
 
-    pub fn counted(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+    pub(crate) fn with_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
         self.samples.extend(samples);
         self
     }
 
-    pub fn else_counted(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+    pub(crate) fn with_failure_samples(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
         self.failure_samples.extend(samples);
         self
     }
 
     /// Records `attempt` in any case, and `failure` if the write fails.
-    pub fn attempted(self, attempt: Sample, failure: Sample) -> Self {
-        self.counted([attempt.clone()]).else_counted([attempt, failure])
+    pub(crate) fn record_attempt(self, attempt: Sample, failure: Sample) -> Self {
+        self.with_samples([attempt.clone()]).with_failure_samples([attempt, failure])
     }
 
     pub fn guarded(mut self, guard: Guard) -> Self {
@@ -305,7 +306,7 @@ impl Op {
         self
     }
 
-    pub fn or_exists(mut self) -> Self {
+    pub fn tolerate_exists(mut self) -> Self {
         self.exists_is_ok = true;
         self
     }
@@ -316,22 +317,22 @@ impl Op {
     }
 
     pub fn after(mut self, others: impl IntoIterator<Item = Target>) -> Self {
-        self.needs.extend(others);
+        self.depends_on.extend(others);
         self
     }
 
-    pub fn or_denied(mut self) -> Self {
+    pub fn tolerate_denial(mut self) -> Self {
         self.denied_is_ok = true;
         self
     }
 
-    pub fn or_stale(mut self) -> Self {
-        self.stale_is_ok = true;
+    pub fn tolerate_conflict(mut self) -> Self {
+        self.conflict_is_ok = true;
         self
     }
 
     /// Replaces the finalizers, with UID and resourceVersion preconditions.
-    pub fn set_finalizers<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, finalizers: &[String]) -> Self {
+    pub(crate) fn set_finalizers<K: Object>(object: &K, finalizers: &[String]) -> Self {
         let meta = object.metadata();
         let patch = json!({"metadata": {
             "uid": meta.uid, "resourceVersion": meta.resource_version, "finalizers": finalizers,
@@ -368,7 +369,24 @@ pub struct Plan {
     pub requeue_after: Option<Duration>,
 }
 
+impl From<Op> for Plan {
+    fn from(op: Op) -> Self {
+        Self { ops: vec![op], ..Self::default() }
+    }
+}
+
 impl Plan {
+    /// A plan that makes the write if it is `due`, and otherwise requests a sync for that time.
+    pub(crate) fn when_due(due: jiff::Timestamp, now: jiff::Timestamp, op: impl FnOnce() -> Op) -> Self {
+        let mut plan = Self::default();
+        if due > now {
+            plan.requeue_at(due, now)
+        } else {
+            plan.push(op())
+        }
+        plan
+    }
+
     pub fn push(&mut self, op: Op) {
         self.ops.push(op);
     }
@@ -378,7 +396,7 @@ impl Plan {
     }
 
     /// Marks every write as independent, for a plan about unrelated objects.
-    pub fn each_independent(self) -> Self {
+    pub fn all_independent(self) -> Self {
         Self { ops: self.ops.into_iter().map(Op::independent).collect(), ..self }
     }
 
@@ -397,14 +415,10 @@ impl Plan {
     pub fn requeue_at(&mut self, at: jiff::Timestamp, now: jiff::Timestamp) {
         self.requeue(Duration::try_from(at.duration_since(now)).unwrap_or_default());
     }
-
-    pub fn event(&mut self, regarding: ObjectReference, kind: EventType, reason: &'static str, message: String) {
-        self.events.push(Event { regarding, kind, reason: reason.into(), message });
-    }
 }
 
 /// Returns a reference to the object, for use in Events.
-pub fn reference<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> ObjectReference {
+pub fn reference<K: Object>(object: &K) -> ObjectReference {
     let meta = object.metadata();
     ObjectReference {
         api_version: Some(K::API_VERSION.to_owned()),

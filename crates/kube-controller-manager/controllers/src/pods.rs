@@ -3,14 +3,12 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use k8s_openapi::Metadata;
-use k8s_openapi::Resource;
-use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodTemplateSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::meta::{Meta, after_seconds, controller_reference, seconds_since};
-use crate::plan::{Op, PatchType, Plan, Target};
+use crate::meta::{Meta, Object, after_seconds, controller_reference};
+use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
 
 /// The finalizer that keeps a pod until its Job has counted it.
 pub const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
@@ -48,11 +46,11 @@ pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
-pub fn is_failed(pod: &Pod) -> bool {
+pub(crate) fn is_failed(pod: &Pod) -> bool {
     phase(pod) == "Failed"
 }
 
-pub fn is_succeeded(pod: &Pod) -> bool {
+pub(crate) fn is_succeeded(pod: &Pod) -> bool {
     phase(pod) == "Succeeded"
 }
 
@@ -72,6 +70,10 @@ pub fn node_name(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
+pub fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
+}
+
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind)
 }
@@ -80,12 +82,12 @@ pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|condition| condition.status == "True")
 }
 
-pub fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
+pub(crate) fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
     condition(pod, "Ready").filter(|ready| ready.status == "True")?.last_transition_time.as_ref().map(|time| time.0)
 }
 
 /// When a ready pod becomes (or became) available; `None` while it is not ready.
-pub fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp> {
+fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp> {
     if !is_ready(pod) {
         return None;
     }
@@ -100,7 +102,7 @@ pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> 
 }
 
 /// Requeues for when the next ready pod becomes available.
-pub fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
+pub(crate) fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
     let times = pods.iter().filter_map(|pod| available_at(pod, min_ready_seconds));
     times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
@@ -130,17 +132,14 @@ pub fn restarts(pod: &Pod) -> (i32, i32) {
 }
 
 /// Builds a pod from a template, with `owner` as its controller.
-pub fn from_template<O>(template: &PodTemplateSpec, owner: &O) -> Pod
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-{
+pub(crate) fn from_template<O: Object>(template: &PodTemplateSpec, owner: &O) -> Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     Pod {
         metadata: ObjectMeta {
             labels: meta.labels,
             annotations: meta.annotations,
             finalizers: meta.finalizers,
-            generate_name: Some(generate_name(owner.name())),
+            generate_name: Some(format!("{}-", owner.name())),
             namespace: owner.meta().namespace.clone(),
             owner_references: Some(vec![controller_reference(owner)]),
             ..ObjectMeta::default()
@@ -150,14 +149,24 @@ where
     }
 }
 
-fn generate_name(owner: &str) -> String {
-    format!("{owner}-")
+/// Returns the write that creates a pod, with upstream's Events for its `owner`.
+pub fn create(pod: &Pod, owner: &impl Object) -> Op {
+    Op::create(pod)
+        .on_success(normal(&reference(owner), "SuccessfulCreate", "Created pod: {name}"))
+        .on_failure(warning(&reference(owner), "FailedCreate", "Error creating: {error}"))
+}
+
+/// Returns the write that deletes a pod, with upstream's Events for its `owner`.
+pub fn delete(pod: &Pod, owner: &impl Object) -> Op {
+    Op::delete(pod)
+        .on_success(normal(&reference(owner), "SuccessfulDelete", "Deleted pod: {name}"))
+        .on_failure(warning(&reference(owner), "FailedDelete", "Error deleting: {error}"))
 }
 
 /// Sorts the pods to delete first: unscheduled before scheduled, Pending before Unknown before Running, unready before
 /// ready, lower deletion cost, more related pods on the same node, ready for a shorter time (by powers of two), more
 /// restarts, and newer before older.
-pub fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) -> Ordering {
+pub(crate) fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) -> Ordering {
     let ((a, rank_a), (b, rank_b)) = (a, b);
     node_name(a)
         .is_empty()
@@ -173,7 +182,7 @@ pub fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) 
         .then_with(|| a.uid().cmp(b.uid()))
 }
 
-pub fn phase_rank(pod: &Pod) -> u8 {
+pub(crate) fn phase_rank(pod: &Pod) -> u8 {
     match phase(pod) {
         "Unknown" => 1,
         "Running" => 2,
@@ -185,10 +194,10 @@ fn deletion_cost(pod: &Pod) -> i32 {
     pod.annotation(DELETION_COST).and_then(|cost| cost.parse().ok()).unwrap_or_default()
 }
 
-/// Ages on a logarithmic scale, so that scaling down does not always hit the very newest pod.
+/// Returns an age on a logarithmic scale, so that a scale-down does not always delete the newest pod.
 fn age_bucket(since: Option<jiff::Timestamp>, now: jiff::Timestamp) -> i64 {
     let Some(since) = since else { return -1 };
-    let seconds = seconds_since(since, now).max(0.0);
+    let seconds = now.duration_since(since).as_secs_f64().max(0.0);
     if seconds < 1.0 { 0 } else { seconds.log2() as i64 + 1 }
 }
 

@@ -1,7 +1,7 @@
 //! ControllerRevisions: the history of templates that DaemonSets and StatefulSets keep.
 //!
-//! A revision's data is a patch of the template, so that `kubectl rollout undo` can apply it as it is. Equal data
-//! means the same revision: going back to an earlier template gives the earlier revision the highest number.
+//! A revision's data is a patch of the template, which `kubectl rollout undo` applies unchanged. Revisions with equal
+//! data are the same, so returning to an earlier template gives its revision the highest number.
 
 use std::sync::Arc;
 
@@ -9,10 +9,9 @@ use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
-use k8s_openapi::{Metadata, Resource};
 use serde_json::{Value, json};
 
-use crate::meta::{Meta, controller_reference};
+use crate::meta::{Meta, Object, controller_reference};
 use crate::plan::Op;
 use crate::selector::Labels;
 use crate::{hash, template};
@@ -25,7 +24,7 @@ pub struct Ensured {
     pub op: Option<Op>,
 }
 
-pub fn template_data(template: &PodTemplateSpec) -> Value {
+fn template_data(template: &PodTemplateSpec) -> Value {
     let mut template = codec::to_value(template).expect("a template has string keys only");
     template["$patch"] = Value::from("replace");
     json!({"spec": {"template": template}})
@@ -35,8 +34,8 @@ pub fn number(revision: &ControllerRevision) -> i64 {
     revision.revision.unwrap_or_default()
 }
 
-/// The template a revision stands for.
-pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
+/// Decodes a revision's pod template.
+pub(crate) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.0.get("spec")?.get("template")?.clone();
     template.as_object_mut()?.remove("$patch");
     codec::from_value(&template).ok()
@@ -44,22 +43,19 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
 
 /// Finds or creates the revision of `template`, and gives it the highest number. Returns `None` on a name collision:
 /// the caller then increments the collision count and retries.
-pub fn ensure<O>(
+pub fn ensure<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
     history: &[Arc<ControllerRevision>],
     collision_count: Option<i32>,
     name_taken: &dyn Fn(&str) -> bool,
-) -> Option<Ensured>
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-{
+) -> Option<Ensured> {
     let data = template_data(template);
     let newest = history.iter().filter_map(|revision| revision.revision).max().unwrap_or_default();
     let wanted = template::canonical(data.clone());
     let equal = history
         .iter()
-        .filter(|revision| same(&revision.data.0, &data, &wanted))
+        .filter(|revision| has_same_data(&revision.data.0, &data, &wanted))
         .max_by_key(|revision| revision.revision);
     // A default added by a newer release must not restart a StatefulSet's pods.
     let equal = equal.or_else(|| {
@@ -76,7 +72,7 @@ where
         });
         return Some(Ensured { revision, op });
     }
-    let revision = fresh(owner, template, data, newest.saturating_add(1), collision_count);
+    let revision = new_revision(owner, template, data, newest.saturating_add(1), collision_count);
     if name_taken(revision.name()) {
         return None;
     }
@@ -84,20 +80,17 @@ where
     Some(Ensured { revision, op })
 }
 
-fn same(stored: &Value, data: &Value, canonical: &Value) -> bool {
+fn has_same_data(stored: &Value, data: &Value, canonical: &Value) -> bool {
     stored == data || template::canonical(stored.clone()) == *canonical
 }
 
-fn fresh<O>(
+fn new_revision<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
     data: Value,
     number: i64,
     collision_count: Option<i32>,
-) -> ControllerRevision
-where
-    O: Resource + Metadata<Ty = ObjectMeta>,
-{
+) -> ControllerRevision {
     let hash = hash::compute(&data, collision_count);
     let mut labels: Labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
     let label = if O::KIND == "StatefulSet" { "controller.kubernetes.io/hash" } else { HASH_LABEL };
@@ -122,13 +115,13 @@ pub fn clean_up(
     live: &dyn Fn(&ControllerRevision) -> bool,
     limit: i32,
 ) -> Vec<Op> {
-    let mut dead: Vec<&Arc<ControllerRevision>> = history.iter().filter(|revision| !live(revision)).collect();
-    dead.sort_by_key(|revision| revision.revision);
-    let surplus = dead.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
-    dead.into_iter().take(surplus).map(|revision| Op::delete(revision.as_ref())).collect()
+    let mut unused: Vec<&Arc<ControllerRevision>> = history.iter().filter(|revision| !live(revision)).collect();
+    unused.sort_by_key(|revision| revision.revision);
+    let surplus = unused.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
+    unused.into_iter().take(surplus).map(|revision| Op::delete(revision.as_ref())).collect()
 }
 
-/// The value pods carry in their revision label.
-pub fn hash_of(revision: &ControllerRevision) -> &str {
+/// Returns the `controller-revision-hash` label that the pods of a revision have.
+pub(crate) fn hash_of(revision: &ControllerRevision) -> &str {
     revision.label(HASH_LABEL).unwrap_or_default()
 }

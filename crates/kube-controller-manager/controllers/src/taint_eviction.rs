@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::{TAINT_DELAY, TAINT_DELETIONS};
 use crate::node_match::tolerates;
-use crate::plan::{EventType, Op, Plan, reference};
+use crate::plan::{Op, Plan, normal, reference};
 use crate::pods;
 
 /// The start and end of each pod's toleration period, by UID. The caller keeps it between syncs.
@@ -36,22 +36,22 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
             Tolerance::Forever => {
                 if waiting.remove(pod.uid()).is_some() {
                     let message = format!("Cancelling deletion of Pod {}/{}", pod.namespace(), pod.name());
-                    plan.event(reference(pod.as_ref()), EventType::Normal, "TaintManagerEviction", message);
+                    plan.events.push(normal(&reference(pod.as_ref()), "TaintManagerEviction", message));
                 }
             }
             Tolerance::Expired => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
             Tolerance::ForSeconds(seconds) => {
-                let at = end_of_wait(waiting, pod, seconds, now);
+                let at = eviction_time(waiting, pod, seconds, now);
                 if at <= now { evict(pod, at, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
         }
     }
-    plan.each_independent()
+    plan.all_independent()
 }
 
 /// Returns when a pod is evicted. A later taint with a shorter toleration gets its full period from now, but does not
 /// extend the existing deadline.
-fn end_of_wait(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
+fn eviction_time(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
     let (began, ends) = waiting.entry(pod.uid().to_owned()).or_insert((now, now));
     *ends = after_seconds(*began, seconds).max(after_seconds(now, seconds).min(*ends));
     *ends
@@ -75,12 +75,12 @@ fn tolerance_of(pod: &Pod, taints: &[&Taint]) -> Tolerance {
 
 fn evict(pod: &Pod, due: Timestamp, now: Timestamp, plan: &mut Plan) {
     let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
-    plan.event(reference(pod), EventType::Normal, "TaintManagerEviction", message);
+    plan.events.push(normal(&reference(pod), "TaintManagerEviction", message));
     if !pods::is_terminal(pod) {
         let message = "Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));
     }
-    plan.push(Op::delete(pod).counted([TAINT_DELETIONS.of(1), TAINT_DELAY.elapsed(due, now)]));
+    plan.push(Op::delete(pod).with_samples([TAINT_DELETIONS.of(1), TAINT_DELAY.elapsed(due, now)]));
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
     fn a_later_taint_is_tolerated_from_when_it_came() {
         let (mut waiting, at) = (Waiting::new(), crate::testing::at);
         for (now, seconds, ends) in [(0, 300, 300), (100, 60, 160), (150, 60, 160), (155, 300, 300), (290, 60, 300)] {
-            assert_eq!(end_of_wait(&mut waiting, &Pod::default(), seconds, at(now)), at(ends), "at {now}");
+            assert_eq!(eviction_time(&mut waiting, &Pod::default(), seconds, at(now)), at(ends), "at {now}");
         }
     }
 }

@@ -19,16 +19,12 @@ pub(crate) struct Algorithm {
     /// Plugin results that are reused for equivalent pods.
     cache: ResultCache,
     next_seed: u64,
-    records: Option<Records>,
+    pub records: Option<Records>,
 }
 
 impl Algorithm {
     pub fn new(seed: u64) -> Self {
         Self { cache: ResultCache::default(), next_seed: seed, records: None }
-    }
-
-    pub fn set_records(&mut self, records: Option<Records>) {
-        self.records = records;
     }
 
     /// The seed for the next cycle. It advances with every call of [`Algorithm::schedule`].
@@ -49,10 +45,10 @@ impl Algorithm {
         metrics: &Metrics,
     ) -> Outcome {
         let started = Instant::now();
-        let mut stages = metrics.stages(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
+        let mut stages = metrics.stage_timer(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
         let Decision { outcome, evaluated, feasible } =
             decide(profile, snapshot, pod, seed, Some(&mut self.cache), has_extenders, &mut stages);
-        metrics.algorithm(started.elapsed());
+        metrics.record_algorithm(started.elapsed());
         tracing::debug!(
             target: LOG_TARGET, pod = pod.key(), seed, evaluated, feasible, ?outcome,
             "scheduling cycle finished"
@@ -61,7 +57,7 @@ impl Algorithm {
             let outcome = record::describe(&outcome);
             let record =
                 || Record { outcome, seed, is_shared: has_extenders, pod: pod.clone(), snapshot: snapshot.clone() };
-            if !records.keep(started, record) {
+            if !records.try_record(started, record) {
                 tracing::info!(
                     target: LOG_TARGET, pod = pod.key(),
                     "scheduling decision not recorded: recording limit reached"

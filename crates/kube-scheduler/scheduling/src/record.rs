@@ -22,7 +22,7 @@ pub struct Record {
 impl Record {
     pub fn read(json: &[u8]) -> serde_json::Result<Self> {
         let mut record: Self = codec::from_slice(json)?;
-        record.snapshot.recount();
+        record.snapshot.rebuild_pod_index();
         Ok(record)
     }
 
@@ -60,7 +60,7 @@ pub(crate) mod tests {
     use crate::testing::{node, pod, sized};
 
     /// Returns the outcomes for several seeds, and checks that replaying each record gives the same.
-    pub fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
+    pub(crate) fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
         let one = |seed| {
             let outcome = describe(&schedule(&Profile::default(), snapshot, pod, seed).outcome);
             let record = Record { outcome, seed, is_shared: false, pod: pod.clone(), snapshot: snapshot.clone() };
@@ -72,7 +72,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_record_comes_to_the_same() {
+    fn a_replay_gives_the_recorded_outcome() {
         let db =
             PodInfo { labels: pod("x", json!({"metadata": {"labels": {"app": "db"}}})).labels, ..sized("db", 3000, 0) };
         let pods = [("a", db), ("b", sized("y", 3000, 5)), ("c", sized("z", 3000, 5))];

@@ -127,7 +127,9 @@ pub fn victims_for_static_pods<'a>(
 
 fn has_port_conflict<'a>(pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> bool {
     let wanted = PodInfo::new(pod).host_ports;
-    others.flat_map(|other| PodInfo::new(other).host_ports).any(|used| wanted.iter().any(|port| port.clashes(&used)))
+    others
+        .flat_map(|other| PodInfo::new(other).host_ports)
+        .any(|taken| wanted.iter().any(|port| port.conflicts_with(&taken)))
 }
 
 pub(crate) fn fits<'a>(

@@ -144,7 +144,7 @@ fn add_or_remove(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Inst
 
 /// Reports a binding to the scheduler, as its watch would.
 fn confirm_binding(core: &mut Core, binding: &Binding, now: Instant) {
-    core.bound(binding, now);
+    core.binding_succeeded(binding, now);
     let pod = PodInfo { node_name: (&*binding.node).into(), ..(*binding.pod).clone() };
     core.pod_changed(Arc::new(pod), now);
 }

@@ -1,6 +1,10 @@
 //! Connects the pure controllers to the informers: which changes queue a key, and which cached objects its plan gets.
 //! Each controller has one file and one row in `TABLE`.
 
+use client::Key;
+use controllers::metrics::Metric;
+use controllers::{Failure, Plan};
+use jiff::Timestamp;
 use std::sync::Arc;
 
 use crate::flags::Flags;
@@ -9,7 +13,7 @@ use crate::informers::{Caches, Informers};
 use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
-use crate::work::{Controller, Metrics, Work};
+use crate::work::{Controller, Metrics, WorkQueue};
 
 mod balancer;
 mod bootstrap_token;
@@ -60,12 +64,17 @@ pub struct Setup<'a> {
 
 /// A controller ready to run.
 pub struct Built {
-    pub work: Work,
+    pub work: WorkQueue,
     pub workers: usize,
     pub controller: Arc<dyn Controller>,
+    /// Whether plans read a Secret cache. Other controllers start without those, which one undecryptable Secret keeps
+    /// empty.
+    pub reads_secrets: bool,
+    /// The counter of syncs that are skipped because a cache is stale.
+    pub skips: Option<&'static Metric>,
 }
 
-type Build = fn(&mut Setup) -> Built;
+type BuildFn = fn(&mut Setup) -> Built;
 
 pub struct Row {
     /// The name in `--controllers`.
@@ -76,10 +85,10 @@ pub struct Row {
     pub component: &'static str,
     /// Its ServiceAccount with `--use-service-account-credentials`. If empty, it uses the manager's credentials.
     pub account: &'static str,
-    pub build: Build,
+    pub build: BuildFn,
 }
 
-const fn row([name, alias]: [&'static str; 2], component: &'static str, account: &'static str, build: Build) -> Row {
+const fn row([name, alias]: [&'static str; 2], component: &'static str, account: &'static str, build: BuildFn) -> Row {
     Row { name, alias, component, account, build }
 }
 
@@ -279,13 +288,30 @@ pub const TABLE: &[Row] = &[
 ];
 
 impl Setup<'_> {
-    pub fn work(&self, name: &'static str) -> Work {
-        Work::new(name, self.metrics)
+    pub fn work(&self, name: &'static str) -> WorkQueue {
+        WorkQueue::new(name, self.metrics)
     }
 }
 
-pub fn built(work: Work, workers: usize, controller: impl Controller) -> Built {
-    Built { work, workers, controller: Arc::new(controller) }
+pub fn built(work: WorkQueue, workers: usize, controller: impl Controller) -> Built {
+    Built { work, workers, controller: Arc::new(controller), reads_secrets: false, skips: None }
+}
+
+/// Builds a controller that needs only [`Controller::plan`]. `plan` returns `None` if there is nothing to do.
+pub(crate) fn from_fn(
+    work: WorkQueue,
+    workers: usize,
+    plan: impl Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static,
+) -> Built {
+    built(work, workers, PlanFn(plan))
+}
+
+struct PlanFn<F>(F);
+
+impl<F: Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static> Controller for PlanFn<F> {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        self.0(key, now).unwrap_or_default()
+    }
 }
 
 #[cfg(test)]

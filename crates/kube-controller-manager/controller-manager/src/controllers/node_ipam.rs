@@ -2,59 +2,40 @@
 //! the allocations.
 
 use client::{Change, Key};
-use controllers::metrics::NODE_RELEASES;
-use controllers::node_ipam::{self, Observed, Pool, Reserved};
-use controllers::{Failure, Plan};
-use jiff::Timestamp;
+use controllers::metrics::CIDR_RELEASES;
+use controllers::node_ipam::{self, Observed, Reserved};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built};
+use super::{Built, Setup, from_fn};
 use crate::index::Index;
-use crate::informers::Cache;
-use crate::work::Controller;
-
-struct NodeIpamController {
-    nodes: Cache<Node>,
-    pools: Vec<Pool>,
-    services: Vec<ipnet::IpNet>,
-    reserved: Mutex<Reserved>,
-}
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("cidrallocator_node");
     let pools = setup.flags.pools.clone();
     if !pools.is_empty() {
-        let (waker, waiting) =
-            (work.clone(), Index::follow(&mut setup.informers.nodes, |node| lacks(node).then(String::new)));
+        let (queue, waiting) =
+            (work.clone(), Index::new(&mut setup.informers.nodes, |node| lacks_cidr(node).then(String::new)));
         setup.informers.nodes.on_change(move |change| {
             let nodes =
                 if matches!(change, Change::Deleted(_)) { waiting.get("") } else { vec![change.object().clone()] };
-            nodes.iter().filter(|node| lacks(node)).for_each(|node| waker.add(Key::of(node.as_ref())));
+            nodes.iter().filter(|node| lacks_cidr(node)).for_each(|node| queue.add(Key::of(node.as_ref())));
         });
     }
     let all = pools.clone();
-    setup.samples.follow(&mut setup.informers.nodes, move |old, new| {
-        let left = all.iter().filter(|pool| new.is_none() && old.is_some_and(|node| pool.serves(node)));
-        left.map(|pool| NODE_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
+    setup.samples.record_on_change(&mut setup.informers.nodes, move |old, new| {
+        let left = all.iter().filter(|pool| new.is_none() && old.is_some_and(|node| pool.has_cidr_of(node)));
+        left.map(|pool| CIDR_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
     });
     let services = setup.flags.service_cluster_ip_range.clone();
-    built(
-        work,
-        1,
-        NodeIpamController { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() },
-    )
+    let (nodes, reserved) = (setup.caches.nodes.clone(), Mutex::new(Reserved::new()));
+    from_fn(work, 1, move |key, _now| {
+        let node = nodes.get(key)?;
+        let observed = Observed { node: &node, nodes: &nodes.list(), pools: &pools, services: &services };
+        Some(node_ipam::plan(&observed, &mut reserved.lock()))
+    })
 }
 
-fn lacks(node: &Node) -> bool {
+fn lacks_cidr(node: &Node) -> bool {
     node_ipam::cidrs(node).is_empty()
-}
-
-impl Controller for NodeIpamController {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let Some(node) = self.nodes.get(key) else { return Plan::default() };
-        let observed =
-            Observed { node: &node, nodes: &self.nodes.list(), pools: &self.pools, services: &self.services };
-        node_ipam::plan(&observed, &mut self.reserved.lock())
-    }
 }

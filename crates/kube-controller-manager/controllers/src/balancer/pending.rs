@@ -5,23 +5,18 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 
-use super::is_managed;
+use super::{has_ingress, is_managed};
 use crate::meta::after_seconds;
 use crate::plan::{Plan, reference, warning};
 
 /// How long another controller gets to assign an address or add its finalizer.
 const GRACE_SECONDS: i64 = 60;
-const MESSAGE: &str = "No controller has assigned an address, and the built-in load balancer has no pool. Set \
+const PENDING_MESSAGE: &str = "No controller has assigned an address, and the built-in load balancer has no pool. Set \
                        load-balancer-addresses for kube-controller-manager, or install another load balancer";
 
 /// Whether the Service waits for the default load balancer, and no controller has started to work on it.
 pub fn is_unclaimed(service: &Service) -> bool {
     is_managed(service) && !has_ingress(service) && service.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
-}
-
-fn has_ingress(service: &Service) -> bool {
-    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    ingress.is_some_and(|ingress| !ingress.is_empty())
 }
 
 /// Warns about an unclaimed Service, unless one of `services` shows that another load balancer is installed.
@@ -34,7 +29,7 @@ pub fn plan(service: &Service, services: &[Arc<Service>], now: Timestamp) -> Pla
     if now < due {
         plan.requeue_at(due, now);
     } else {
-        plan.events.push(warning(&reference(service), "LoadBalancerPending", MESSAGE));
+        plan.events.push(warning(&reference(service), "LoadBalancerPending", PENDING_MESSAGE));
     }
     plan
 }

@@ -4,25 +4,20 @@
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
-use super::sets::{DESIRED_REPLICAS, MAX_REPLICAS, available, mark_scale, replicas};
-use super::{Rollout, sets};
+use super::sets::{MAX_REPLICAS, available, replicas, set_scale_annotations};
+use super::{Rollout, sets, uses_recreate};
 use crate::meta::Meta;
-use crate::plan::Op;
+use crate::plan::{Op, normal, reference};
 
 impl Rollout<'_> {
     /// Whether the Deployment was scaled: an active ReplicaSet has another `desired-replicas` annotation.
     pub(super) fn is_scaling(&self) -> bool {
-        self.all().filter(|set| replicas(set) > 0).any(|set| {
-            let desired = set.annotation(DESIRED_REPLICAS).and_then(|number| number.parse::<i32>().ok());
-            desired.is_some_and(|desired| desired != self.replicas)
-        })
+        self.all().any(|set| replicas(set) > 0 && desired(set).is_some_and(|desired| desired != self.replicas))
     }
 
-    /// How many replicas the new set may have now, given that it has `current`.
+    /// Returns how many replicas the new ReplicaSet may have now, given that it has `current`.
     pub(super) fn new_set_replicas(&self, current: i32) -> i32 {
-        let recreate =
-            self.deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
-        if recreate {
+        if uses_recreate(self.deployment) {
             return self.replicas;
         }
         let total = self.total_replicas();
@@ -53,12 +48,13 @@ impl Rollout<'_> {
     fn scale_set(&mut self, mut set: ReplicaSet, target: i32) -> (ReplicaSet, bool) {
         let current = replicas(&set);
         // Unlike upstream, `max-replicas` follows a change of the strategy immediately.
-        let marked = mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
+        let marked = set_scale_annotations(&mut set, self.replicas, self.replicas + self.max_surge);
         if target == current && !marked {
             return (set, false);
         }
         set.spec.replicas = Some(target);
-        // An earlier update of the same set in this plan carries the same resourceVersion: this one replaces it.
+        // Replace an earlier update of this ReplicaSet in the plan. Both have the same resourceVersion, so the second
+        // would conflict.
         self.plan
             .ops
             .retain(|op| !(op.target.name == set.name() && matches!(op.verb, crate::plan::Verb::Update { .. })));
@@ -66,7 +62,7 @@ impl Rollout<'_> {
         if target != current {
             let direction = if target > current { "up" } else { "down" };
             let message = format!("Scaled {direction} replica set {} from {current} to {target}", set.name());
-            op = op.on_success(self.event("ScalingReplicaSet", message));
+            op = op.on_success(normal(&reference(self.deployment), "ScalingReplicaSet", message));
         }
         self.plan.push(op);
         (set, target != current)
@@ -80,68 +76,44 @@ impl Rollout<'_> {
     }
 
     pub(super) fn scale_down_all_old(&mut self) -> bool {
-        let active: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
-        active.into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
+        self.active_old().into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
     }
 
-    /// Shrinks the old sets: first replicas that are not available anyway, then as many as availability allows.
-    pub(super) fn shrink_old(&mut self) -> bool {
-        if self.old.iter().all(|set| replicas(set) == 0) {
-            return false;
-        }
-        let Some(new) = &self.new else { return false };
+    /// Scales down the old ReplicaSets: first their unavailable replicas, then as many others as maxUnavailable allows.
+    pub(super) fn shrink_old(&mut self) {
+        let Some(new) = &self.new else { return };
         let min_available = self.replicas - self.max_unavailable;
         let new_unavailable = replicas(new) - available(new);
         let max_down = self.total_replicas() - min_available - new_unavailable;
-        if max_down <= 0 {
-            return false;
+        if max_down > 0 {
+            self.scale_down_old(max_down, |set| replicas(set) - available(set));
+            self.scale_down_old(self.all().map(available).sum::<i32>() - min_available, replicas);
         }
-        let cleaned = self.drop_unhealthy(max_down);
-        let shrunk = self.drop_healthy(min_available);
-        cleaned || shrunk
     }
 
-    fn oldest_first(&self) -> Vec<usize> {
-        let mut order: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
+    /// Returns the indexes of the old ReplicaSets that have replicas.
+    fn active_old(&self) -> Vec<usize> {
+        (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect()
+    }
+
+    /// Removes up to `budget` replicas from the old ReplicaSets, oldest first, and at most `removable` from each.
+    fn scale_down_old(&mut self, mut budget: i32, removable: fn(&ReplicaSet) -> i32) {
+        let mut order = self.active_old();
         order.sort_by_key(|index| (self.old[*index].created(), self.old[*index].name().to_owned()));
-        order
-    }
-
-    fn drop_unhealthy(&mut self, max: i32) -> bool {
-        let mut left = max;
-        for index in self.oldest_first() {
-            let (size, healthy) = (replicas(&self.old[index]), available(&self.old[index]));
-            let drop = left.min(size - healthy);
-            if drop > 0 {
-                self.scale_old(index, size - drop);
-                left -= drop;
+        for index in order {
+            let count = budget.min(removable(&self.old[index]));
+            if count > 0 {
+                self.scale_old(index, replicas(&self.old[index]) - count);
+                budget -= count;
             }
         }
-        left < max
-    }
-
-    fn drop_healthy(&mut self, min_available: i32) -> bool {
-        let mut left = self.all().map(available).sum::<i32>() - min_available;
-        let start = left;
-        for index in self.oldest_first() {
-            let size = replicas(&self.old[index]);
-            let drop = left.min(size);
-            if drop > 0 {
-                self.scale_old(index, size - drop);
-                left -= drop;
-            }
-        }
-        start > 0 && left < start
     }
 
     /// Applies a change of the Deployment's replicas. A single active ReplicaSet gets all of them, and a finished
     /// rollout empties the old ones. During a rolling update, all are scaled proportionally, to spread the risk.
     pub(super) fn scale_all(&mut self) {
         if let Some(single) = self.active_or_latest() {
-            match single {
-                SetRef::New => self.scale_new(self.replicas),
-                SetRef::Old(index) => self.scale_old(index, self.replicas),
-            };
+            self.scale(single, self.replicas);
             return;
         }
         let saturated = self.new.as_ref().is_some_and(|new| {
@@ -149,15 +121,14 @@ impl Rollout<'_> {
         });
         if saturated {
             self.scale_down_all_old();
-        } else if self.deployment.spec.strategy.as_ref().and_then(|s| s.type_.as_deref()) != Some("Recreate") {
+        } else if !uses_recreate(self.deployment) {
             self.scale_proportionally();
         }
     }
 
     fn active_or_latest(&self) -> Option<SetRef> {
-        let active: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
         let new_active = self.new.as_ref().is_some_and(|new| replicas(new) > 0);
-        match (active.as_slice(), new_active) {
+        match (self.active_old().as_slice(), new_active) {
             ([], _) if self.new.is_some() => Some(SetRef::New),
             ([], _) => {
                 let latest = (0..self.old.len()).max_by_key(|index| self.old[*index].created())?;
@@ -169,8 +140,7 @@ impl Rollout<'_> {
     }
 
     fn scale_proportionally(&mut self) {
-        let mut members: Vec<SetRef> =
-            (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).map(SetRef::Old).collect();
+        let mut members = Vec::from_iter(self.active_old().into_iter().map(SetRef::Old));
         if self.new.as_ref().is_some_and(|new| replicas(new) > 0) {
             members.push(SetRef::New);
         }
@@ -179,7 +149,7 @@ impl Rollout<'_> {
         let all_full = members.iter().fold(0_i32, |sum, _| sum.saturating_add(self.replicas));
         let allowed = if self.replicas > 0 { (self.replicas + self.max_surge).min(all_full.max(total)) } else { 0 };
         let to_add = allowed - total;
-        // Bigger sets first; among equals the newest grow first and the oldest shrink first.
+        // Larger ReplicaSets come first. Among equal ones, the newest grows first and the oldest shrinks first.
         members.sort_by(|a, b| {
             let (a, b) = (self.set(*a), self.set(*b));
             let by_age = a.created().cmp(&b.created());
@@ -188,7 +158,7 @@ impl Rollout<'_> {
         let mut added = 0;
         let mut sizes = Vec::with_capacity(members.len());
         for which in &members {
-            let share = if to_add == 0 { 0 } else { self.share(self.set(*which), to_add, added) };
+            let share = if to_add == 0 { 0 } else { self.proportional_change(self.set(*which), to_add, added) };
             sizes.push(replicas(self.set(*which)) + share);
             added += share;
         }
@@ -196,11 +166,15 @@ impl Rollout<'_> {
             *first = (*first + to_add - added).max(0);
         }
         for (which, size) in members.into_iter().zip(sizes) {
-            match which {
-                SetRef::New => self.scale_new(size),
-                SetRef::Old(index) => self.scale_old(index, size),
-            };
+            self.scale(which, size);
         }
+    }
+
+    fn scale(&mut self, which: SetRef, target: i32) {
+        match which {
+            SetRef::New => self.scale_new(target),
+            SetRef::Old(index) => self.scale_old(index, target),
+        };
     }
 
     fn set(&self, which: SetRef) -> &ReplicaSet {
@@ -210,17 +184,17 @@ impl Rollout<'_> {
         }
     }
 
-    fn share(&self, set: &ReplicaSet, to_add: i32, added: i32) -> i32 {
+    fn proportional_change(&self, set: &ReplicaSet, to_add: i32, added: i32) -> i32 {
         let size = replicas(set);
         if size == 0 || to_add == added {
             return 0;
         }
-        let fraction = self.fraction(set, size);
+        let fraction = self.ideal_change(set, size);
         let allowed = to_add - added;
         if to_add > 0 { fraction.min(allowed) } else { fraction.max(allowed) }
     }
 
-    fn fraction(&self, set: &ReplicaSet, size: i32) -> i32 {
+    fn ideal_change(&self, set: &ReplicaSet, size: i32) -> i32 {
         if self.replicas == 0 {
             return -size;
         }

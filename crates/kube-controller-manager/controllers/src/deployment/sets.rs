@@ -9,18 +9,18 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Rollout;
 use crate::meta::{Meta, controller_reference};
-use crate::plan::{Op, reference, warning};
+use crate::plan::{Op, normal, reference, warning};
 use crate::{hash, template};
 
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
 pub const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
 pub const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
-pub const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
+pub(crate) const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// Annotations that belong to one object and are never copied to another.
-pub const NOT_COPIED: [&str; 6] = [
+pub(crate) const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISION_HISTORY,
@@ -47,9 +47,9 @@ pub fn revision(set: &impl Meta) -> i64 {
     set.annotation(REVISION).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-/// The oldest set whose template equals the Deployment's, and all others.
-pub fn split(deployment: &Deployment, mine: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
-    let mut sets: Vec<&Arc<ReplicaSet>> = mine.iter().collect();
+/// Returns the new ReplicaSet, which is the oldest one with the Deployment's template, and all others.
+pub fn split(deployment: &Deployment, owned: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
+    let mut sets: Vec<&Arc<ReplicaSet>> = owned.iter().collect();
     sets.sort_by(|a, b| a.created().cmp(&b.created()).then_with(|| a.name().cmp(b.name())));
     let template = Some(&deployment.spec.template);
     let new = sets.iter().position(|set| same_template(template, set.spec.template.as_ref()));
@@ -57,7 +57,7 @@ pub fn split(deployment: &Deployment, mine: &[Arc<ReplicaSet>]) -> (Option<Repli
     (new.map(|index| (**sets[index]).clone()), old.collect())
 }
 
-pub fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
+pub(crate) fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
     let Some((a, b)) = a.zip(b).filter(|(a, b)| !template::clearly_differ(a, b)) else { return false };
     if a.spec != b.spec {
         return template::same(&without_hash(a), &without_hash(b));
@@ -66,7 +66,7 @@ pub fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -
     template::same(&a, &b)
 }
 
-pub fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
+pub(crate) fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
     let mut template = template.clone();
     if let Some(labels) = template.metadata.as_mut().and_then(|meta| meta.labels.as_mut()) {
         labels.remove(POD_TEMPLATE_HASH);
@@ -91,41 +91,35 @@ impl Rollout<'_> {
         let number = new.annotation(REVISION).map(str::to_owned);
         let name = new.name().to_owned();
         if changed {
-            self.update_new_set();
+            self.plan.push(Op::update(&*new));
         }
-        self.show_revision(number);
+        self.set_revision(number);
         if self.has_deadline() {
-            self.note_new_set(&name);
+            self.report_new_set(&name);
         }
     }
 
-    fn note_new_set(&mut self, name: &str) {
+    fn report_new_set(&mut self, name: &str) {
         match self.status_condition(super::status::PROGRESSING).map(|condition| condition.reason.as_deref()) {
-            None => self.progress("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\"")),
-            Some(Some("ReplicaSetCreateError")) => self.note_created(name),
+            None => self.set_progressing("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\"")),
+            Some(Some("ReplicaSetCreateError")) => self.report_created(name),
             Some(_) => {}
         }
     }
 
-    fn note_created(&mut self, name: &str) {
-        self.progress("True", "NewReplicaSetCreated", format!("Created new replica set \"{name}\""));
+    fn report_created(&mut self, name: &str) {
+        self.set_progressing("True", "NewReplicaSetCreated", format!("Created new replica set \"{name}\""));
     }
 
-    fn update_new_set(&mut self) {
-        if let Some(new) = &self.new {
-            self.plan.push(Op::update(new));
-        }
-    }
-
-    fn show_revision(&mut self, number: Option<String>) {
+    fn set_revision(&mut self, number: Option<String>) {
         self.revision = number.filter(|number| self.deployment.annotation(REVISION) != Some(number));
     }
 
-    /// Creates the set of the current template with as many replicas as the limits allow right away. A name that is
-    /// taken by a set with another template raises the collision count, which changes the hash.
+    /// Creates the ReplicaSet for the current template, with as many replicas as maxSurge allows. If its name is taken,
+    /// increments the collision count instead, which changes the hash.
     pub(super) fn create_new(&mut self, name_taken: &dyn Fn(&str) -> bool) {
         let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
-        let mut set = fresh_set(self.deployment, self.status.collision_count);
+        let mut set = new_replica_set(self.deployment, self.status.collision_count);
         if name_taken(set.name()) {
             self.status.collision_count = Some(self.status.collision_count.unwrap_or_default() + 1);
             return;
@@ -133,25 +127,25 @@ impl Rollout<'_> {
         let count = self.new_set_replicas(0);
         set.spec.replicas = Some(count);
         annotate(&mut set, self.deployment, next);
-        mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
+        set_scale_annotations(&mut set, self.replicas, self.replicas + self.max_surge);
         let failed = warning(&reference(self.deployment), "ReplicaSetCreateError", failure_message(set.name()));
         let mut create = Op::create(&set).on_failure(failed);
         if count > 0 {
             let message = format!("Scaled up replica set {} from 0 to {count}", set.name());
-            create = create.on_success(self.event("ScalingReplicaSet", message));
+            create = create.on_success(normal(&reference(self.deployment), "ScalingReplicaSet", message));
         }
         // Unlike upstream, the status is written with its `Available` condition even if this create fails.
         self.plan.push(create);
-        self.show_revision(Some(next.to_string()));
+        self.set_revision(Some(next.to_string()));
         if self.has_deadline() {
             match self.failure.map(|failure| failure_message(set.name()).replace("{error}", &failure.message)) {
-                Some(message) => self.progress("False", "ReplicaSetCreateError", message),
-                None => self.note_created(set.name()),
+                Some(message) => self.set_progressing("False", "ReplicaSetCreateError", message),
+                None => self.report_created(set.name()),
             }
         }
     }
 
-    /// Deletes the oldest empty sets beyond the history limit.
+    /// Deletes the oldest empty ReplicaSets beyond `revisionHistoryLimit`.
     pub(super) fn clean_up(&mut self) {
         let limit = self.deployment.spec.revision_history_limit.unwrap_or(10);
         let Ok(limit) = usize::try_from(limit) else { return };
@@ -176,7 +170,7 @@ pub(super) fn is_settled_and_empty(set: &ReplicaSet) -> bool {
     status.replicas == 0 && replicas(set) == 0 && set.generation() <= status.observed_generation.unwrap_or_default()
 }
 
-fn fresh_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSet {
+fn new_replica_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSet {
     let spec = deployment.spec.clone();
     let hash = hash::compute(&spec.template, collision_count);
     let mut template = spec.template;
@@ -216,13 +210,13 @@ fn annotate(set: &mut ReplicaSet, deployment: &Deployment, next: i64) {
     }
     if old_revision < next {
         if let Some(number) = annotations.get(REVISION).cloned() {
-            remember(annotations, &number);
+            append_to_history(annotations, &number);
         }
         annotations.insert(REVISION.into(), next.to_string());
     }
 }
 
-fn remember(annotations: &mut BTreeMap<String, String>, number: &str) {
+fn append_to_history(annotations: &mut BTreeMap<String, String>, number: &str) {
     let history = annotations
         .get(REVISION_HISTORY)
         .map_or_else(Vec::new, |text| text.split(',').filter(|entry| !entry.is_empty()).map(str::to_owned).collect());
@@ -235,7 +229,7 @@ fn remember(annotations: &mut BTreeMap<String, String>, number: &str) {
 
 /// Sets the `desired-replicas` and `max-replicas` annotations, which reveal later scaling. Returns whether they
 /// changed.
-pub fn mark_scale(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
+pub(crate) fn set_scale_annotations(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
     let annotations = set.metadata.annotations.get_or_insert_default();
     let desired = annotations.insert(DESIRED_REPLICAS.into(), desired.to_string()) != Some(desired.to_string());
     let max = annotations.insert(MAX_REPLICAS.into(), max.to_string()) != Some(max.to_string());

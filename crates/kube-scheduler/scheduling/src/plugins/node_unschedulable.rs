@@ -1,4 +1,4 @@
-//! NodeUnschedulable: a cordoned node takes only pods that tolerate the cordon.
+//! NodeUnschedulable: a cordoned node accepts only pods that tolerate `node.kubernetes.io/unschedulable`.
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter};
@@ -17,10 +17,6 @@ fn tolerates_cordon(pod: &PodInfo) -> bool {
 }
 
 impl Plugin for NodeUnschedulable {
-    fn name(&self) -> &'static str {
-        "NodeUnschedulable"
-    }
-
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
         if tolerates_cordon(cycle.pod) { PreFilter::Skip } else { PreFilter::Check(Box::new(Uncordoned)) }
     }

@@ -8,10 +8,6 @@ use crate::rejection::Rejection;
 pub struct SchedulingGates;
 
 impl Plugin for SchedulingGates {
-    fn name(&self) -> &'static str {
-        "SchedulingGates"
-    }
-
     fn pre_enqueue(&self, pod: &PodInfo) -> Result<(), Rejection> {
         if pod.gates.is_empty() {
             return Ok(());
@@ -19,7 +15,7 @@ impl Plugin for SchedulingGates {
         Err(Rejection::unresolvable(format!("waiting for scheduling gates: [{}]", pod.gates.join(" "))))
     }
 
-    /// Only a change of the pod itself opens a gate.
+    /// No cluster event helps, because only an update of the pod removes its gates.
     fn hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
         false
     }
