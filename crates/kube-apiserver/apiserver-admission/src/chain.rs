@@ -1,7 +1,5 @@
 //! The admission chain: built-in plugins, then policies and webhooks, then quota.
 
-use std::ops::Deref;
-
 use api::ApiError;
 use apiserver_auth::authz::escalation;
 use apiserver_model::catalog::Kind;
@@ -14,22 +12,19 @@ use registry::Changed;
 use schema::Gvk;
 use serde_json::{Value, json};
 
-use crate::config::PluginName::{
-    self, ExtendedResourceToleration, ImagePolicyWebhook, LimitPodHardAntiAffinityTopology, NamespaceAutoProvision,
-    NamespaceExists, OwnerReferencesPermissionEnforcement, PodNodeSelector, PodTolerationRestriction,
-};
+use crate::config::PluginName::{self, *};
 use crate::dynamic::{DynamicAdmission, DynamicContext};
 use crate::metrics::Step;
 use crate::metrics::pod_security::PodSecurityMetrics;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin, PluginRuntime, run};
+use crate::plugin::{Attributes, Runner};
 use crate::plugins::{
     admin_access, always_pull_images, anti_affinity_topology, certificates, claim_resize, claim_status,
     custom_warnings, declared_features, default_classes, default_tolerations, deny_external_ips, event_rate_limit,
-    extended_resource_toleration, image_policy, limit_ranger, namespace_exists, namespace_lifecycle, node_restriction,
-    node_token, owner_references, pod_groups, pod_node_selector, pod_resize, pod_security, policy_parameters, priority,
-    privileged, runtime_class, service_account, signers, storage_protection, taint_nodes, toleration_restriction,
-    topology_labels,
+    extended_resource_toleration, image_policy, limit_ranger, mountable_secrets, namespace_exists, namespace_lifecycle,
+    node_restriction, node_token, owner_references, pod_groups, pod_node_selector, pod_resize, pod_security,
+    policy_parameters, priority, privileged, runtime_class, service_account, signers, storage_protection, taint_nodes,
+    toleration_restriction, topology_labels,
 };
 use crate::resource_quota;
 use crate::resource_quota::evaluator::{Charge, QuotaEvaluator, QuotaStorage};
@@ -39,43 +34,15 @@ pub trait AdmissionContext: DynamicContext + QuotaStorage {
     /// Returns the evaluator that batches ResourceQuota updates.
     fn quota_evaluator(&self) -> &QuotaEvaluator;
 
-    /// Returns the value of `--allow-privileged`.
     fn allow_privileged(&self) -> bool;
 
-    /// Returns the counters of the PodSecurity plugin.
     fn pod_security_metrics(&self) -> &PodSecurityMetrics;
 
-    /// Creates a namespace as the API server itself, unless it exists. The default returns an error.
-    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<(), ApiError>> {
-        Box::pin(async move { Err(ApiError::internal(format!("this server cannot create namespace {name}"))) })
-    }
+    /// Creates a namespace as the API server itself, unless it exists.
+    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<(), ApiError>>;
 
     /// Returns the plural of a kind that an aggregated API serves, and whether it is namespaced.
-    fn aggregated_resource(&self, _kind: &Gvk) -> Option<(String, bool)> {
-        None
-    }
-}
-
-impl<P: Deref<Target: AdmissionContext> + Send + Sync> AdmissionContext for P {
-    fn quota_evaluator(&self) -> &QuotaEvaluator {
-        (**self).quota_evaluator()
-    }
-
-    fn allow_privileged(&self) -> bool {
-        (**self).allow_privileged()
-    }
-
-    fn pod_security_metrics(&self) -> &PodSecurityMetrics {
-        (**self).pod_security_metrics()
-    }
-
-    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<(), ApiError>> {
-        (**self).create_namespace(name)
-    }
-
-    fn aggregated_resource(&self, kind: &Gvk) -> Option<(String, bool)> {
-        (**self).aggregated_resource(kind)
-    }
+    fn aggregated_resource(&self, kind: &Gvk) -> Option<(String, bool)>;
 }
 
 /// An object in the mutating phase, and the parts of it that may have been edited.
@@ -104,72 +71,67 @@ async fn mutating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, o: &mu
     let pods_with = |plugin: PluginName| pods_if(a.is_on(plugin));
     let additions = if a.writes_pod() { Changed::PodAdditions } else { nothing };
 
-    let provision = namespace_exists::provision(a, o.object, |name| api.create_namespace(name));
-    run(api, NamespaceAutoProvision, Step::Admit, a.operation, provision).await?;
-    admit::<namespace_lifecycle::NamespaceLifecycle>(api, a, o.edit(nothing)).await?;
-    if run(api, PluginName::LimitRanger, Step::Admit, a.operation, limit_ranger::apply_defaults(a, o.object)).await? {
+    let plugins = Runner { api, step: Step::Admit, operation: a.operation };
+
+    plugins
+        .run(NamespaceAutoProvision, namespace_exists::provision(a, o.object, |name| api.create_namespace(name)))
+        .await?;
+    plugins.run(NamespaceLifecycle, namespace_lifecycle::open_at(a, o.object)).await?;
+    if plugins.run(LimitRanger, limit_ranger::apply_defaults(a, o.object)).await? {
         o.changed = Changed::Anything;
     }
-    admit::<service_account::ServiceAccount>(api, a, o.edit(additions)).await?;
+    plugins.run(ServiceAccount, service_account::admit(a, o.edit(additions))).await?;
     // Before validation, whose errors would reveal other nodes' pods to a node.
-    admit::<node_restriction::NodeRestriction>(api, a, o.edit(nothing)).await?;
-    admit::<taint_nodes::TaintNodesByCondition>(api, a, o.edit(creates(&["nodes"]))).await?;
-    admit::<always_pull_images::AlwaysPullImages>(api, a, o.edit(pods_with(PluginName::AlwaysPullImages))).await?;
-    let phase = pod_node_selector::admit(a, o.edit(pods_with(PodNodeSelector)));
-    run(api, PodNodeSelector, Step::Admit, a.operation, phase).await?;
-    admit::<priority::Priority>(api, a, o.edit(additions)).await?;
-    admit::<default_tolerations::DefaultTolerationSeconds>(api, a, o.edit(additions)).await?;
-    let phase = toleration_restriction::admit(a, o.edit(pods_with(PodTolerationRestriction)));
-    run(api, PodTolerationRestriction, Step::Admit, a.operation, phase).await?;
-    let phase = extended_resource_toleration::admit(a, o.edit(additions));
-    run(api, ExtendedResourceToleration, Step::Admit, a.operation, phase).await?;
-    admit::<storage_protection::StorageObjectInUseProtection>(api, a, o.edit(metadata)).await?;
-    admit::<pod_groups::PodGroupProtection>(api, a, o.edit(metadata)).await?;
+    plugins.run(NodeRestriction, node_restriction::check(a, o.object)).await?;
+    plugins.run(TaintNodesByCondition, taint_nodes::admit(a, o.edit(creates(&["nodes"])))).await?;
+    plugins.run(AlwaysPullImages, always_pull_images::admit(a, o.edit(pods_with(AlwaysPullImages)))).await?;
+    plugins.run(PodNodeSelector, pod_node_selector::admit(a, o.edit(pods_with(PodNodeSelector)))).await?;
+    plugins.run(Priority, priority::admit(a, o.edit(additions))).await?;
+    plugins.run(DefaultTolerationSeconds, default_tolerations::admit(a, o.edit(additions))).await?;
+    let tolerations = toleration_restriction::admit(a, o.edit(pods_with(PodTolerationRestriction)));
+    plugins.run(PodTolerationRestriction, tolerations).await?;
+    plugins.run(ExtendedResourceToleration, extended_resource_toleration::admit(a, o.edit(additions))).await?;
+    plugins.run(StorageObjectInUseProtection, storage_protection::admit(a, o.edit(metadata))).await?;
+    plugins.run(PodGroupProtection, pod_groups::admit(a, o.edit(metadata))).await?;
     let has_class = a.writes_pod() && o.object["spec"].get("runtimeClassName").is_some();
-    admit::<runtime_class::RuntimeClass>(api, a, o.edit(anything_if(has_class))).await?;
-    admit::<topology_labels::PodTopologyLabels>(api, a, o.edit(metadata)).await?;
-    admit::<certificates::Certificates>(api, a, o.edit(creates(&["certificatesigningrequests"]))).await?;
-    admit::<default_classes::DefaultClasses>(api, a, o.edit(creates(&["persistentvolumeclaims", "ingresses"]))).await
+    plugins.run(RuntimeClass, runtime_class::admit(a, o.edit(anything_if(has_class)))).await?;
+    plugins.run(PodTopologyLabels, topology_labels::admit(a, o.edit(metadata))).await?;
+    certificates::admit(a, o.edit(creates(&["certificatesigningrequests"])))?;
+    default_classes::admit(a, o.edit(creates(&["persistentvolumeclaims", "ingresses"]))).await
 }
 
-/// Runs the built-in validating plugins in order.
+/// Runs the built-in validating plugins in order. A check that is called directly is not timed, and no flag skips the
+/// call.
 async fn validating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    check::<namespace_lifecycle::NamespaceLifecycle>(api, a, object).await?;
-    run(api, NamespaceExists, Step::Validate, a.operation, namespace_exists::validate(a, object)).await?;
-    run(
-        api,
-        LimitPodHardAntiAffinityTopology,
-        Step::Validate,
-        a.operation,
-        anti_affinity_topology::validate(a, object),
-    )
-    .await?;
-    check::<limit_ranger::LimitRanger>(api, a, object).await?;
-    check::<priority::Priority>(api, a, object).await?;
-    check::<service_account::ServiceAccount>(api, a, object).await?;
-    check::<privileged::Privileged>(api, a, object).await?;
-    check::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
-    run(api, ImagePolicyWebhook, Step::Validate, a.operation, image_policy::validate(a, object)).await?;
-    check::<pod_security::PodSecurity>(api, a, object).await?;
-    run(api, PodNodeSelector, Step::Validate, a.operation, pod_node_selector::validate(a, object)).await?;
-    run(api, PodTolerationRestriction, Step::Validate, a.operation, toleration_restriction::validate(a, object))
-        .await?;
-    check::<event_rate_limit::EventRateLimit>(api, a, object).await?;
+    let plugins = Runner { api, step: Step::Validate, operation: a.operation };
+    plugins.run(NamespaceLifecycle, namespace_lifecycle::validate(a, object)).await?;
+    plugins.run(NamespaceExists, namespace_exists::validate(a, object)).await?;
+    plugins.run(LimitPodHardAntiAffinityTopology, anti_affinity_topology::validate(a, object)).await?;
+    plugins.run(LimitRanger, limit_ranger::validate(a, object)).await?;
+    plugins.run(Priority, priority::validate(a, object)).await?;
+    plugins.run(ServiceAccount, mountable_secrets::validate(a, object)).await?;
+    privileged::validate(a, object)?;
+    plugins.run(AlwaysPullImages, always_pull_images::validate(a, object)).await?;
+    plugins.run(ImagePolicyWebhook, image_policy::validate(a, object)).await?;
+    plugins.run(PodSecurity, pod_security::validate(a, object)).await?;
+    plugins.run(PodNodeSelector, pod_node_selector::validate(a, object)).await?;
+    plugins.run(PodTolerationRestriction, toleration_restriction::validate(a, object)).await?;
+    plugins.run(EventRateLimit, event_rate_limit::validate(a, object)).await?;
     let owners = owner_references::validate(a, object, |kind: &Gvk| resource_of(api, kind));
-    run(api, OwnerReferencesPermissionEnforcement, Step::Validate, a.operation, owners).await?;
-    check::<certificates::Certificates>(api, a, object).await?;
-    if signers::ClusterTrustBundleAttest::applies_to(a) {
-        check::<signers::ClusterTrustBundleAttest>(api, a, object).await?;
+    plugins.run(OwnerReferencesPermissionEnforcement, owners).await?;
+    certificates::validate(a, object)?;
+    if signers::writes_trust_bundle(a) {
+        plugins.run(ClusterTrustBundleAttest, signers::validate_trust_bundle(a, object)).await?;
     }
-    check::<signers::PodCertificateSigning>(api, a, object).await?;
-    check::<claim_resize::PersistentVolumeClaimResize>(api, a, object).await?;
-    check::<pod_groups::PodGroupWorkloadExists>(api, a, object).await?;
-    check::<declared_features::NodeDeclaredFeatureValidator>(api, a, object).await?;
-    check::<pod_resize::PodResizeValidator>(api, a, object).await?;
-    check::<deny_external_ips::DenyServiceExternalIPs>(api, a, object).await?;
-    check::<admin_access::AdminAccess>(api, a, object).await?;
-    check::<claim_status::ResourceClaimStatus>(api, a, object).await?;
-    check::<policy_parameters::PolicyParameters>(api, a, object).await
+    signers::validate_pod_certificate(a, object)?;
+    plugins.run(PersistentVolumeClaimResize, claim_resize::validate(a, object)).await?;
+    plugins.run(PodGroupWorkloadExists, pod_groups::validate(a, object)).await?;
+    plugins.run(NodeDeclaredFeatureValidator, declared_features::validate(a, object)).await?;
+    plugins.run(PodResizeValidator, pod_resize::validate(a, object)).await?;
+    plugins.run(DenyServiceExternalIPs, deny_external_ips::validate(a, object)).await?;
+    admin_access::validate(a, object).await?;
+    claim_status::validate(a, object)?;
+    policy_parameters::validate(a, object)
 }
 
 /// Returns the plural of a built-in, custom or aggregated kind, and whether it is namespaced.
@@ -195,6 +157,7 @@ pub fn attributes<'a>(
         subresource,
         old,
         options: None,
+        is_abridged: false,
         listers: api,
         authorizer: api.authorizer(),
         flags: api.admission_flags(),
@@ -206,17 +169,12 @@ pub fn attributes<'a>(
 /// Runs the mutating plugins and webhooks in upstream's order. Returns the parts of the object that may have changed.
 pub fn mutate<'a>(
     api: &'a dyn AdmissionContext,
-    kind: &'a Kind,
-    writer: &'a Writer<'a>,
-    operation: Operation,
-    subresource: &'a str,
-    old: Option<&'a Value>,
+    a: Attributes<'a>,
     object: &'a mut Value,
 ) -> BoxFuture<'a, Result<Changed, ApiError>> {
-    Box::pin(async move {
-        let attributes = attributes(api, kind, writer, operation, subresource, old);
-        api.admission_metrics().measure(None, Step::Admit, operation, changes(api, &attributes, object)).await
-    })
+    Box::pin(
+        async move { api.admission_metrics().measure(None, Step::Admit, a.operation, changes(api, &a, object)).await },
+    )
 }
 
 async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<Changed, ApiError> {
@@ -233,55 +191,30 @@ async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Va
     Box::pin(asking.reinvoke(edited.object, differs)).await.map(|()| Changed::Anything)
 }
 
-/// Runs the mutating phase of a plugin, unless the plugin is disabled.
-async fn admit<P: Plugin>(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    match P::NAME {
-        Some(id) => run(api, id, Step::Admit, a.operation, P::admit(a, object)).await,
-        None => P::admit(a, object).await,
-    }
-}
-
-/// Runs the validating phase of a plugin, unless the plugin is disabled.
-async fn check<P: Plugin>(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    match P::NAME {
-        Some(id) => run(api, id, Step::Validate, a.operation, P::validate(a, object)).await,
-        None => P::validate(a, object).await,
-    }
-}
-
 /// Checks the permissions that parts of a ResourceClaim's status require. Other writes pass.
-pub fn authorize_claim_status<'a>(a: Attributes<'a>, object: &'a Value) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(async move { claim_status::ResourceClaimStatus::validate(&a, object).await })
+pub fn authorize_claim_status(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    claim_status::validate(a, object)
 }
 
 /// Runs validating admission: plugins, policies and webhooks.
 pub fn validate<'a>(
     api: &'a dyn AdmissionContext,
-    kind: &'a Kind,
-    writer: &'a Writer<'a>,
-    operation: Operation,
-    subresource: &'a str,
-    old: Option<&'a Value>,
+    a: Attributes<'a>,
     object: &'a Value,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
-        let attributes = attributes(api, kind, writer, operation, subresource, old);
         let verdict = async {
-            built_in_checks(api, &attributes, object).await?;
-            match DynamicAdmission::of(api, attributes, object).await? {
+            flow_control::check_mandatory(a.kind, object)?;
+            validating_plugins(api, &a, object).await?;
+            custom_warnings::warn(&a, object);
+            escalation::check(api.authorizer(), a.kind, a.writer, a.old, object)?;
+            match DynamicAdmission::of(api, a, object).await? {
                 Some(asking) => Box::pin(asking.validate(Some(object))).await,
                 None => Ok(()),
             }
         };
-        api.admission_metrics().measure(None, Step::Validate, operation, verdict).await
+        api.admission_metrics().measure(None, Step::Validate, a.operation, verdict).await
     })
-}
-
-async fn built_in_checks(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    flow_control::check_mandatory(a.kind, object)?;
-    validating_plugins(api, a, object).await?;
-    custom_warnings::warn(a, object);
-    escalation::check(api.authorizer(), a.kind, a.writer, a.old, object)
 }
 
 /// Returns whether any webhook or policy has a rule that matches the update of a named object.
@@ -292,30 +225,6 @@ pub fn has_dynamic_rules<'a>(
     Box::pin(async move {
         let dynamic = DynamicAdmission::of(api, a, &Value::Null).await?;
         Ok(dynamic.is_some_and(|dynamic| dynamic.has_rules(&[Step::Admit, Step::Validate])))
-    })
-}
-
-/// Like [`mutate`], for a request for which [`has_dynamic_rules`] returned false.
-pub fn mutate_built_in<'a>(
-    api: &'a dyn AdmissionContext,
-    a: Attributes<'a>,
-    object: &'a mut Value,
-) -> BoxFuture<'a, Result<Changed, ApiError>> {
-    Box::pin(async move {
-        let mut edited = Edited { object, changed: Changed::Nothing };
-        api.admission_metrics().measure(None, Step::Admit, a.operation, mutating_plugins(api, &a, &mut edited)).await?;
-        Ok(edited.changed)
-    })
-}
-
-/// Like [`validate`], for a request for which [`has_dynamic_rules`] returned false.
-pub fn validate_built_in<'a>(
-    api: &'a dyn AdmissionContext,
-    a: Attributes<'a>,
-    object: &'a Value,
-) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(async move {
-        api.admission_metrics().measure(None, Step::Validate, a.operation, built_in_checks(api, &a, object)).await
     })
 }
 
@@ -331,8 +240,8 @@ pub fn delete<'a>(
         let (operation, options) = (Operation::Delete, Some(options));
         let attributes = Attributes { options, ..attributes(api, kind, writer, operation, "", Some(old)) };
         let verdict = async {
-            run(api, PluginName::NodeRestriction, Step::Admit, operation, node_restriction::check(&attributes, old))
-                .await?;
+            let plugins = Runner { api, step: Step::Admit, operation };
+            plugins.run(NodeRestriction, node_restriction::check(&attributes, old)).await?;
             validating_plugins(api, &attributes, old).await?;
             match DynamicAdmission::of(api, attributes, old).await? {
                 Some(mut asking) => Box::pin(asking.delete()).await,
@@ -350,50 +259,31 @@ pub async fn posted(
     info: &RequestInfo,
     writer: &Writer<'_>,
 ) -> Result<(), ApiError> {
-    let (operation, subresource) = (Operation::Create, &info.subresource);
-    let attributes = attributes(api, kind, writer, operation, subresource, None);
-    if !attributes.is_on(PluginName::NamespaceLifecycle) {
-        return Ok(());
-    }
     let target = json!({"metadata": {"namespace": info.namespace, "name": info.name}});
-    namespace_lifecycle::open_at(&attributes, &target).await.map(drop)
+    open_namespace(&attributes(api, kind, writer, Operation::Create, &info.subresource, None), &target).await.map(drop)
 }
 
 /// Returns the revision at which the namespace of a new object was last seen to be active, or `None` if the create does
 /// not depend on a namespace.
-pub async fn open_namespace(
-    api: &dyn AdmissionContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    object: &Value,
-) -> Result<Option<u64>, ApiError> {
-    let attributes = attributes(api, kind, writer, Operation::Create, "", None);
-    if !attributes.is_on(PluginName::NamespaceLifecycle) {
-        return Ok(None);
-    }
-    namespace_lifecycle::open_at(&attributes, object).await
+pub async fn open_namespace(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
+    if a.is_on(NamespaceLifecycle) { namespace_lifecycle::open_at(a, object).await } else { Ok(None) }
 }
 
 /// Admits a TokenRequest, restricting the tokens that a kubelet may request.
-pub async fn token(
+pub fn token(
     api: &dyn AdmissionContext,
     kind: &Kind,
     writer: &Writer<'_>,
-    namespace: &str,
-    account: &str,
+    info: &RequestInfo,
     token: &Value,
 ) -> Result<(), ApiError> {
-    let (operation, subresource) = (Operation::Create, "token");
-    let attributes = attributes(api, kind, writer, operation, subresource, None);
-    if !attributes.is_on(PluginName::NodeRestriction) {
-        return Ok(());
-    }
-    node_token::check(&attributes, namespace, account, token)
+    let a = attributes(api, kind, writer, Operation::Create, "token", None);
+    if a.is_on(NodeRestriction) { node_token::check(&a, &info.namespace, &info.name, token) } else { Ok(()) }
 }
 
 /// Lets plugins change what is posted to `pods/binding`.
 pub async fn binding(api: &dyn AdmissionContext, binding: &mut Value) -> Result<(), ApiError> {
-    if !api.admission_flags().is_enabled(PluginName::PodTopologyLabels) {
+    if !api.admission_flags().is_enabled(PodTopologyLabels) {
         return Ok(());
     }
     topology_labels::admit_binding(api, binding).await
@@ -402,22 +292,11 @@ pub async fn binding(api: &dyn AdmissionContext, binding: &mut Value) -> Result<
 /// Charges a create or update to the quotas of its namespace. It runs last, so that a rejected write uses no quota.
 pub fn charge<'a>(
     api: &'a dyn AdmissionContext,
-    kind: &'a Kind,
-    writer: &'a Writer<'a>,
-    operation: Operation,
-    subresource: &'a str,
-    old: Option<&'a Value>,
+    a: Attributes<'a>,
     object: &'a Value,
 ) -> BoxFuture<'a, Result<Charge, ApiError>> {
     Box::pin(async move {
-        let attributes = attributes(api, kind, writer, operation, subresource, old);
-        run(
-            api,
-            PluginName::ResourceQuota,
-            Step::Validate,
-            operation,
-            resource_quota::charge(api.quota_evaluator(), api, &attributes, object),
-        )
-        .await
+        let plugins = Runner { api, step: Step::Validate, operation: a.operation };
+        plugins.run(ResourceQuota, resource_quota::charge(api.quota_evaluator(), api, &a, object)).await
     })
 }

@@ -16,14 +16,12 @@ const DOUBLING: &[f64] =
 pub struct AuthMetrics {
     certificates: Histogram,
     authorized: Counters<1>,
-    /// Impersonation attempts.
     pub impersonations: Attempts,
-    /// The authorization checks made for those attempts.
+    /// The authorization checks made for impersonation attempts.
     pub impersonation_checks: Attempts,
 }
 
 impl AuthMetrics {
-    /// Registers these metrics.
     pub fn register(r: &mut Registry) -> Self {
         let certificates = Histogram::new(LIVES_IN_HOURS.map(|hours| hours * HOUR));
         let help = "Remaining lifetime in seconds of the client certificates used in requests";

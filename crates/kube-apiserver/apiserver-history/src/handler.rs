@@ -18,7 +18,6 @@ use crate::reader::{self, Query};
 use crate::recorder::Recorder;
 use crate::{changes, content, redaction, timeline};
 
-/// The name of the subresource.
 pub const SUBRESOURCE: &str = "history";
 
 /// Makes `/api/v1/namespaces/NAME/history` a request for a Namespace's history. It parses as a list.

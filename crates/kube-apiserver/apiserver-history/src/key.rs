@@ -34,7 +34,6 @@ pub fn name_bits(name: &str) -> u128 {
     (1 << (hash % 128)) | (1 << ((hash >> 16) % 128))
 }
 
-/// Returns the key prefix of a resource's segments in one namespace.
 pub fn prefix(resource: &str, namespace: &str) -> String {
     format!("{resource}/{namespace}/")
 }

@@ -2,10 +2,8 @@
 
 use sha2::{Digest as _, Sha256};
 
-/// The component name of the API server.
 pub const COMPONENT: &str = "kube-apiserver";
 
-/// Returns this machine's hostname.
 pub fn host() -> String {
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }

@@ -207,8 +207,33 @@ pub fn at_revision(served: &[u8], revision: u64) -> Bytes {
     out.freeze()
 }
 
+/// Iterates over a JSON array. Any other value has no items.
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Returns a JSON string, or the empty string for any other value.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Appends to a JSON array, creating it if it is missing.
+pub fn push(list: &mut Value, item: Value) {
+    match list {
+        Value::Array(items) => items.push(item),
+        absent => *absent = Value::Array(vec![item]),
+    }
+}
+
+/// Adds a finalizer, unless the object has it.
+pub fn add_finalizer(object: &mut Value, finalizer: &str) {
+    if !meta::finalizers(object).contains(&finalizer) {
+        push(meta::metadata_mut(object).entry("finalizers").or_insert(Value::Null), finalizer.into());
+    }
+}
+
 pub fn strings(list: &Value) -> Vec<String> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+    items(list).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Lists and watches nest an object a few levels deeper, and JSON decoders accept 127 levels.

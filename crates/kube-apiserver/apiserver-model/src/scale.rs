@@ -54,7 +54,6 @@ fn replicas_path(row: &Resource) -> Vec<&str> {
     own.unwrap_or_else(|| vec!["spec", "replicas"])
 }
 
-/// Sets the desired number of replicas in an object.
 pub fn set_replicas(row: &Resource, object: &mut Value, replicas: i64) {
     let mut at = object;
     for field in replicas_path(row) {

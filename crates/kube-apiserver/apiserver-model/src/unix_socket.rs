@@ -1,9 +1,7 @@
-//! gRPC channels to local plugins.
+//! gRPC channels over Unix sockets.
 
 use std::path::PathBuf;
-use std::task::{Context, Poll};
 
-use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
@@ -15,22 +13,13 @@ pub fn path(name: &str) -> PathBuf {
 
 /// Returns a channel that connects on first use and reconnects after a failure. Needs a runtime.
 pub fn channel(socket: PathBuf) -> Channel {
-    Endpoint::from_static("http://localhost").connect_with_connector_lazy(Connector(socket))
+    channel_with(&Endpoint::from_static("http://localhost"), socket)
 }
 
-struct Connector(PathBuf);
-
-impl tower::Service<http::Uri> for Connector {
-    type Response = TokioIo<UnixStream>;
-    type Error = std::io::Error;
-    type Future = BoxFuture<'static, std::io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Uri) -> Self::Future {
-        let connecting = UnixStream::connect(self.0.clone());
-        Box::pin(async { connecting.await.map(TokioIo::new) })
-    }
+/// Like [`channel`], with the timeouts and TLS settings of `endpoint`.
+pub fn channel_with(endpoint: &Endpoint, socket: PathBuf) -> Channel {
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |_: http::Uri| {
+        let connecting = UnixStream::connect(socket.clone());
+        async move { connecting.await.map(TokioIo::new) }
+    }))
 }

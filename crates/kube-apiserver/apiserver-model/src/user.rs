@@ -64,7 +64,6 @@ impl User {
     }
 }
 
-/// Returns the groups of every ServiceAccount in a namespace.
 pub fn service_account_groups(namespace: &str) -> Vec<String> {
     vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
 }

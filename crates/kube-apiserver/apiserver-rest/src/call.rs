@@ -19,18 +19,11 @@ use crate::write::WriteContext;
 
 /// Provides what request handlers need in addition to the write path.
 pub trait RestContext: WriteContext {
-    /// Returns the options of the handlers.
     fn rest_options(&self) -> RestOptions<'_>;
-
-    /// Returns whether `limit` applies to lists with `resourceVersion=0`. Upstream's watch cache ignores it.
-    fn paginates_version_zero(&self) -> bool {
-        false
-    }
 
     /// Returns the authenticator that answers TokenReviews.
     fn authenticator(&self) -> &Authenticator;
 
-    /// Returns the issuer of ServiceAccount tokens.
     fn tokens(&self) -> &Tokens;
 
     /// Returns the client for kubelets, pods and Services.
@@ -45,12 +38,12 @@ pub trait RestContext: WriteContext {
 
 /// The flags that request handlers read.
 pub struct RestOptions<'a> {
-    /// The value of `--request-timeout`.
     pub request_timeout: Duration,
     /// The value of `--min-request-timeout`.
     pub min_watch_timeout: Duration,
-    /// The value of `--kubelet-preferred-address-types`.
     pub kubelet_address_types: &'a [String],
+    /// Whether `limit` applies to lists with `resourceVersion=0`. Upstream's watch cache ignores it.
+    pub paginates_version_zero: bool,
     /// The flags that limit the lifetime of ServiceAccount tokens.
     pub accounts: &'a service_account::Flags,
 }

@@ -3,7 +3,8 @@
 use api::table::Resource;
 use api::{ApiError, ErrorList, Path, field, meta};
 use apiserver_model::catalog::Kind;
-use apiserver_model::http::body::{self, Encoding, as_text};
+use apiserver_model::http::accept::Encoding;
+use apiserver_model::http::body::{self, as_text};
 use apiserver_model::http::yaml;
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::validation::decode_error;

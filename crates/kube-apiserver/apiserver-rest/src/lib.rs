@@ -9,7 +9,6 @@ pub mod bootstrap;
 pub mod call;
 pub mod decode;
 pub mod proxy;
-pub mod quota_storage;
 pub mod response;
 pub mod review;
 pub mod router;

@@ -25,7 +25,6 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 /// How long a client may take to switch protocols.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The size limit of a message from a client, in bytes.
 const MAX_CLIENT_MESSAGE_BYTES: usize = 4096;
 /// The prefix of a subprotocol that carries a bearer token. Browsers cannot set other headers on a WebSocket.
 const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";

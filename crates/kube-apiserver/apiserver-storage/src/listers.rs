@@ -1,6 +1,5 @@
 //! Read access to the served kinds and their watch caches.
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use api::{ApiError, meta};
@@ -12,7 +11,6 @@ use crate::cache::{Cache, Caches};
 
 /// Looks up kinds and cached objects.
 pub trait Listers: Send + Sync {
-    /// Returns the watch caches.
     fn caches(&self) -> &Caches;
 
     /// Returns the catalog of built-in kinds.
@@ -52,20 +50,6 @@ pub trait Listers: Send + Sync {
     /// Returns a built-in kind. Panics if it does not exist.
     fn kind(&self, group: &str, version: &str, plural: &str) -> &Arc<Kind> {
         self.builtin().find(group, version, plural).expect("a built-in kind is in the table")
-    }
-}
-
-impl<P: Deref<Target: Listers> + Send + Sync> Listers for P {
-    fn caches(&self) -> &Caches {
-        (**self).caches()
-    }
-
-    fn builtin(&self) -> &Arc<Catalog> {
-        (**self).builtin()
-    }
-
-    fn catalog(&self) -> Arc<Catalog> {
-        (**self).catalog()
     }
 }
 

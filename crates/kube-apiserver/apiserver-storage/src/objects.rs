@@ -1,6 +1,5 @@
 //! Reads and compare-and-swap writes of single objects, converted to and from their storage version.
 
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,35 +19,15 @@ use crate::store::{Precondition, Readability, Store, Stored, Written};
 
 /// Provides access to stored objects. Custom resources may need a conversion webhook on the way in or out.
 pub trait Storage: Listers + WebhookTransport {
-    /// Returns the etcd client.
     fn store(&self) -> &Store;
 
-    /// Returns how long Events are retained.
     fn event_ttl(&self) -> Duration;
 
     /// Records the latency of an etcd write that started at `begun`.
     fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant);
 
     /// Reports that the current task wrote or deleted an object at `revision`.
-    fn record_commit(&self, _kind: &Kind, _revision: u64) {}
-}
-
-impl<P: Deref<Target: Storage> + Send + Sync> Storage for P {
-    fn store(&self) -> &Store {
-        (**self).store()
-    }
-
-    fn event_ttl(&self) -> Duration {
-        (**self).event_ttl()
-    }
-
-    fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant) {
-        (**self).record_write(operation, row, begun)
-    }
-
-    fn record_commit(&self, kind: &Kind, revision: u64) {
-        (**self).record_commit(kind, revision)
-    }
+    fn record_commit(&self, kind: &Kind, revision: u64);
 }
 
 /// The object that a write starts from.
@@ -117,7 +96,7 @@ impl<'a> Objects<'a> {
 
     /// Accesses a server's store of `kind`.
     pub fn of(api: &'a dyn Storage, kind: &Kind) -> Self {
-        Self { server: Some(api), ..Self::new(api.caches().resource_in(kind, api.store()), api) }
+        Self { server: Some(api), ..Self::new(api.caches().resource(kind), api) }
     }
 
     /// Returns the client for conversion webhooks.
@@ -412,23 +391,6 @@ fn too_large() -> ApiError {
     ApiError::too_large("etcdserver: request is too large")
 }
 
-/// See [`Objects::key`].
-pub fn store_key(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> String {
-    Objects::of(api, kind).key(namespace, name)
-}
-
-/// Writes an object and returns it as it is served.
-pub async fn swap(
-    api: &dyn Storage,
-    kind: &Kind,
-    object: &Value,
-    precondition: Precondition<'_>,
-    dry_run: bool,
-) -> Result<Swapped, ApiError> {
-    let objects = Objects::of(api, kind);
-    objects.write(kind, &objects.encode(kind, object).await?, precondition, dry_run).await
-}
-
 /// See [`Objects::current`].
 pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
     Objects::of(api, kind).current(kind, namespace, name).await
@@ -437,15 +399,4 @@ pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str
 /// See [`Objects::live`].
 pub async fn live(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
     Objects::of(api, kind).live(kind, namespace, name).await
-}
-
-/// See [`Objects::put`].
-pub async fn put(
-    api: &dyn Storage,
-    kind: &Kind,
-    key: &str,
-    encoded: &[u8],
-    precondition: Precondition<'_>,
-) -> Result<Written, ApiError> {
-    Objects::of(api, kind).put(kind, key, encoded, precondition).await
 }

@@ -56,7 +56,6 @@ pub fn any(mut ready: Vec<ServiceAddress>, fits: impl Fn(&str) -> bool) -> Optio
     ready.into_iter().find(|(host, _)| fits(host))
 }
 
-/// Returns the target of an ExternalName Service.
 fn external_name(api: &dyn Listers, namespace: &str, name: &str) -> Option<String> {
     let service = api.cached("services/specs").get(&format!("{namespace}/{name}"))?.value();
     service["spec"]["externalName"].as_str().filter(|name| !name.is_empty()).map(str::to_owned)

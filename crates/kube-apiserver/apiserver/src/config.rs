@@ -153,7 +153,7 @@ pub struct Flags {
     pub memory_ceiling_mib: Option<u64>,
     /// If false, lists with resourceVersion=0 honor their limit, as upstream's do. The watch cache is always used
     #[arg(long, default_value_t = true, boolean())]
-    watch_cache: bool,
+    pub(crate) watch_cache: bool,
     /// Memory in MiB for watch cache copies of objects in protobuf and in other API versions. Objects that do not fit
     /// are encoded for each request
     #[arg(long, value_name = "MIB", default_value_t = encodings::DEFAULT_BUDGET_MIB)]
@@ -201,57 +201,34 @@ pub struct Flags {
     #[arg(long, default_value_t = false, boolean())]
     pub shutdown_send_retry_after: bool,
     #[command(flatten)]
-    browser_headers: browser_headers::Flags,
+    pub(crate) browser_headers: browser_headers::Flags,
     #[command(flatten)]
     pub history: HistoryFlags,
     #[command(flatten)]
-    peers: peers::Flags,
-    /// The text of each flag, for `/flagz`.
+    pub(crate) peers: peers::Flags,
+    /// Every flag as it was given, or its default, for `/flagz`. Secrets are in files, never in flags.
     #[arg(skip)]
-    texts: BTreeMap<String, String>,
+    pub(crate) texts: BTreeMap<String, String>,
 }
 
 /// The validated configuration from which a server is built.
 #[derive(Clone, Debug)]
 pub struct Config {
+    /// The command line, for the settings that are used as they were given.
+    pub flags: Flags,
     pub store: store::Config,
-    pub compaction_interval: Duration,
-    pub client_ca: PathBuf,
-    pub tls: serving_tls::Flags,
     pub bind: SocketAddr,
     pub advertise: IpAddr,
     /// Host and port, as in a URL.
     pub external: String,
     pub max_streams: u32,
-    pub goaway_chance: f64,
-    /// Certificate and key.
-    pub kubelet_identity: Option<(PathBuf, PathBuf)>,
-    pub kubelet_address_types: Vec<String>,
-    pub kubelet_ca: PathBuf,
-    /// The client certificate and key for aggregated API servers.
-    pub proxy_identity: Option<(PathBuf, PathBuf)>,
     pub front_proxies: Option<request_header::Rules>,
-    pub accounts: service_account::Flags,
     /// One range per IP family, the primary one first.
     pub service_ranges: Vec<IpNet>,
-    pub node_ports: (u16, u16),
-    pub authentication: authn::Flags,
-    pub authorization: authz::Flags,
-    pub audit: audit::Flags,
-    pub admission: AdmissionFlags,
     /// The GenericWorkload gate, which lets pods name a PodGroup. `serves_workloads` enables the Workload and PodGroup
     /// kinds.
     pub generic_workload: bool,
     pub serves_workloads: bool,
-    pub allow_privileged: bool,
-    pub event_ttl: Duration,
-    pub max_reads: usize,
-    pub max_writes: usize,
-    pub memory_ceiling_mib: Option<u64>,
-    pub request_timeout: Duration,
-    pub min_watch_timeout: Duration,
-    pub shutdown_delay: Duration,
-    pub grace_period: Duration,
     /// The emulated version and the feature gates.
     pub features: Features,
     /// The resources that `--runtime-config` adds, other than Workloads and PodGroups.
@@ -261,24 +238,11 @@ pub struct Config {
     pub(crate) endpoint_reconciler: EndpointReconciler,
     pub(crate) etcd_overrides: EtcdOverrides,
     pub(crate) etcd_check_timeout: Duration,
-    egress_selector_config_file: Option<PathBuf>,
-    pub(crate) tracing_config_file: Option<PathBuf>,
-    pub(crate) livez_grace_period: Duration,
-    pub permit_port_sharing: bool,
-    pub validate_only: bool,
-    pub(crate) shutdown_send_retry_after: bool,
-    /// Set by `--watch-cache=false`.
-    pub(crate) paginates_version_zero: bool,
-    pub(crate) browser_headers: browser_headers::Flags,
-    pub(crate) history: HistoryFlags,
-    pub(crate) peers: peers::Flags,
-    /// Every flag as it was given, or its default, for `/flagz`. Secrets are in files, never in flags.
-    pub flags: BTreeMap<String, String>,
 }
 
 impl Config {
     pub(crate) fn egress(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Egress> {
-        let Some(file) = &self.egress_selector_config_file else { return Ok(Egress::default()) };
+        let Some(file) = &self.flags.egress_selector_config_file else { return Ok(Egress::default()) };
         Egress::load(file, metrics).context("failed to load --egress-selector-config-file")
     }
 }
@@ -297,7 +261,7 @@ impl Flags {
     ///
     /// # Errors
     /// Fails if a flag is invalid or conflicts with another, or if the admission configuration cannot be loaded.
-    pub fn validate(self) -> anyhow::Result<Config> {
+    pub fn validate(mut self) -> anyhow::Result<Config> {
         self.peers.validate(&self.feature_gates)?;
         let endpoint_reconciler = self.endpoint_reconciler.selected();
         let features = self.feature_gates.features(self.emulation.version());
@@ -319,61 +283,30 @@ impl Flags {
         ensure!(self.max_mutating_requests_inflight > 0, "--max-mutating-requests-inflight must be positive");
         ensure!(self.request_timeout > Duration::ZERO, "--request-timeout must be positive");
         ensure!((0.0..=0.02).contains(&self.goaway_chance), "--goaway-chance must be between 0 and 0.02");
-        let external = match self.external_hostname {
+        let external = match &self.external_hostname {
             Some(name) => format!("{}:{}", name.host(), name.port_u16().unwrap_or(self.secure_port)),
             None => SocketAddr::new(advertise, self.secure_port).to_string(),
         };
         let or_default = |timeout: Duration| if timeout.is_zero() { Duration::from_secs(2) } else { timeout };
+        let front_proxies = self.front_proxies.clone().validate()?;
+        self.admission = self.admission.checked()?;
         Ok(Config {
             store,
-            compaction_interval: self.etcd_compaction_interval,
-            kubelet_ca: self.kubelet_certificate_authority.unwrap_or_else(|| self.client_ca_file.clone()),
-            client_ca: self.client_ca_file,
-            tls: self.tls,
             bind: SocketAddr::new(self.bind_address, self.secure_port),
             advertise,
             external,
             max_streams: Some(self.http2_max_streams_per_connection).filter(|most| *most > 0).unwrap_or(MAX_STREAMS),
-            goaway_chance: self.goaway_chance,
-            kubelet_identity: self.kubelet_client_certificate.zip(self.kubelet_client_key),
-            kubelet_address_types: self.kubelet_preferred_address_types,
-            proxy_identity: self.proxy_client_cert_file.zip(self.proxy_client_key_file),
-            front_proxies: self.front_proxies.validate()?,
-            accounts: self.accounts,
+            front_proxies,
             service_ranges,
-            node_ports: self.service_node_port_range,
-            authentication: self.authentication,
-            authorization: self.authorization,
-            audit: self.audit,
-            admission: self.admission.checked()?,
             generic_workload,
             serves_workloads,
-            allow_privileged: self.allow_privileged,
-            event_ttl: self.event_ttl,
-            max_reads: self.max_requests_inflight,
-            max_writes: self.max_mutating_requests_inflight,
-            memory_ceiling_mib: self.memory_ceiling_mib,
-            request_timeout: self.request_timeout,
-            min_watch_timeout: Duration::from_secs(self.min_request_timeout.get().into()),
-            shutdown_delay: self.shutdown_delay_duration,
-            grace_period: self.shutdown_grace_period,
             features,
             beta_resources,
             disabled_resources,
             endpoint_reconciler,
             etcd_overrides,
             etcd_check_timeout: or_default(self.etcd_healthcheck_timeout).max(or_default(self.etcd_readycheck_timeout)),
-            paginates_version_zero: !self.watch_cache,
-            egress_selector_config_file: self.egress_selector_config_file,
-            tracing_config_file: self.tracing_config_file,
-            livez_grace_period: self.livez_grace_period,
-            permit_port_sharing: self.permit_port_sharing,
-            validate_only: self.validate_only,
-            shutdown_send_retry_after: self.shutdown_send_retry_after,
-            browser_headers: self.browser_headers,
-            history: self.history,
-            peers: self.peers,
-            flags: self.texts,
+            flags: self,
         })
     }
 

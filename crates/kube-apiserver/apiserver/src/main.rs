@@ -28,12 +28,12 @@ async fn serve(flags: Flags) -> anyhow::Result<()> {
     apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
     let config = flags.validate()?;
     daemon::emulation::report(config.features.version());
-    if config.validate_only {
+    if config.flags.validate_only {
         return Box::pin(apiserver::validate_only::load_files(config)).await;
     }
     raise_file_limit();
     let stop = daemon::shutdown::token()?;
-    let (address, shares_port) = (config.bind, config.permit_port_sharing);
+    let (address, shares_port) = (config.bind, config.flags.permit_port_sharing);
     // Building can wait for an external token signer.
     let built = stop.run_until_cancelled(Box::pin(Server::new(config, stop.clone()))).await;
     let Some(server) = built.transpose()? else { return Ok(()) };

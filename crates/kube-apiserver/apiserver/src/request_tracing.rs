@@ -51,7 +51,6 @@ pub fn start(provider: Option<&Provider>, request: &Request, received: Instant) 
         .with("audit-id", request.audit_id.to_str().unwrap_or_default())
 }
 
-/// Records the status of the response.
 pub fn record_status(span: &Span, status: StatusCode) {
     span.set_number("http.response.status_code", status.as_u16().into());
     if status.is_server_error() {

@@ -1,6 +1,7 @@
 //! Builds the server from a validated configuration, runs it until it is stopped, and drains it.
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use apiserver_auth::authz::Authorizer;
 use apiserver_extensions::aggregation::Aggregated;
 use apiserver_history::recorder::Recorder;
 use apiserver_model::catalog::Catalog;
-use apiserver_model::egress::Network;
+use apiserver_model::egress::{Dialer, Network};
 use apiserver_model::webhook::Clients;
 use apiserver_request::flow_control::{Flow, SeatLimits};
 use apiserver_rest::bootstrap::control_plane;
@@ -32,7 +33,7 @@ use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::config::{Config, Flags};
 use crate::etcd_overrides::SeparateStores;
 use crate::filters::Chain;
 use crate::memory_limit::MemoryLimit;
@@ -74,17 +75,16 @@ impl Server {
     /// Fails if a file that the configuration names cannot be loaded.
     pub async fn new(mut config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
         apiserver_auth::authn::jwt_provider::install();
-        let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
-        let mut clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
+        let stop = daemon::shutdown::after(config.flags.shutdown_delay_duration, &leaving);
+        let mut clients = ClientTrust::load(&config.flags.client_ca_file).context("failed to load --client-ca-file")?;
         if let Some(rules) = &config.front_proxies {
             clients = clients.with_front_proxy(&rules.ca).context("failed to load --requestheader-client-ca-file")?;
         }
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
         let health = Health::new();
-        let tls = config.tls.build(&clients, &addresses, &health).context("failed to set up TLS serving")?;
-        let backend = backend(&config).context("failed to set up the kubelet client")?;
-        let identity = config.proxy_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose();
+        let tls = config.flags.tls.build(&clients, &addresses, &health).context("failed to set up TLS serving")?;
+        let identity = client_certificate(&config.flags.proxy_client_cert_file, &config.flags.proxy_client_key_file);
         let identity = identity.context("failed to load --proxy-client-cert-file and --proxy-client-key-file")?;
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
@@ -98,8 +98,10 @@ impl Server {
                 .iter()
                 .any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
         }));
-        let manifests = Manifests::load(&config.admission, &catalog).await?;
+        let manifests = Manifests::load(&config.flags.admission, &catalog).await?;
         let egress = config.egress(health.metrics())?;
+        let backend =
+            backend(&config.flags, egress.dialer(Network::Cluster)).context("failed to set up the kubelet client")?;
         let control_plane = egress.dialer(Network::ControlPlane);
         let store = Store::connect(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
         let store = store.context("failed to set up etcd storage")?;
@@ -107,21 +109,22 @@ impl Server {
             SeparateStores::connect(&config.etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd))
                 .await?;
         let (leases, events) = (separate_stores.leases(), separate_stores.events());
-        let (caches, revisions) = Caches::with_feeds(catalog.stored().collect(), store.clone(), leases, events);
-        let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), health.metrics())).await;
+        let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone(), leases, events);
+        let tokens = Box::pin(Tokens::connect(&mut config.flags.accounts, caches.clone(), health.metrics())).await;
         let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
-        let authorizer = Authorizer::new(&caches, &config.authorization, health.metrics(), control_plane.clone())
+        let authorizer = Authorizer::new(&caches, &config.flags.authorization, health.metrics(), control_plane.clone())
             .context("failed to set up authorization")?;
-        let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics(), egress.clone());
+        let authenticator =
+            config.flags.authentication.build(tokens.clone(), &caches, health.metrics(), egress.clone());
         let dynamic_config = DynamicConfig::new(&caches, manifests.clone())
             .context("internal error: admission kinds are not registered")?;
-        let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
+        let services = ServiceAllocator::new(&config.service_ranges, config.flags.service_node_port_range);
         if config.endpoint_reconciler != control_plane::EndpointReconciler::Lease {
             // Without leases the servers cannot be counted, so node ports are always allocated under the lock.
             services.note_servers(usize::MAX);
         }
         let metrics = Metrics::register(health.metrics());
-        let history = Recorder::new(config.history, &store, &caches, health.metrics());
+        let history = Recorder::new(config.flags.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
         tasks.spawn(free_patterns());
@@ -131,20 +134,22 @@ impl Server {
         tasks.spawn(revocations.clone().run());
         // The feed ignores `stop`, because draining requests need the caches until the end.
         tasks.spawn(caches.clone().feed(store.clone()));
-        tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
+        tasks.spawn(store::run_compactor(store.clone(), config.flags.etcd_compaction_interval, stop.clone()));
         for (servers, store) in separate_stores.all() {
-            tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
+            tasks.spawn(store::run_compactor(store.clone(), config.flags.etcd_compaction_interval, stop.clone()));
             tasks.spawn(store.clone().monitor(servers.join(";"), config.etcd_check_timeout));
         }
-        let flow = Flow::new(config.max_reads + config.max_writes);
+        let flow = Flow::new(config.flags.max_requests_inflight + config.flags.max_mutating_requests_inflight);
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
-        let auditor = config.audit.build(health.metrics(), &control_plane).context("failed to set up audit logging")?;
-        let authenticator = authenticator.context("failed to set up authentication")?;
-        let authenticator = authenticator.with_always_allow(authorizer.allows_all());
-        let tracer = config.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
+        let auditor =
+            config.flags.audit.build(health.metrics(), &control_plane).context("failed to set up audit logging")?;
+        let mut authenticator = authenticator.context("failed to set up authentication")?;
+        authenticator.allows_all = authorizer.allows_all();
+        let tracer =
+            config.flags.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
         let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
         let aggregated = Aggregated::new(identity);
-        let peers = config.peers.proxy(&aggregated, control_plane, health.metrics())?;
+        let peers = config.flags.peers.proxy(&aggregated, control_plane, health.metrics())?;
         let api = Arc::new_cyclic(|this| Api {
             this: this.clone(),
             flow,
@@ -152,7 +157,7 @@ impl Server {
             auditor,
             authenticator,
             revocations,
-            memory: MemoryLimit::new(config.memory_ceiling_mib),
+            memory: MemoryLimit::new(config.flags.memory_ceiling_mib),
             config,
             started: jiff::Timestamp::now(),
             store,
@@ -163,7 +168,7 @@ impl Server {
             authorizer,
             tokens,
             services,
-            backend: backend.via(egress.dialer(Network::Cluster)),
+            backend,
             tracer,
             health,
             crds_served: tokio::sync::watch::Sender::new(0),
@@ -199,7 +204,7 @@ impl Server {
             front_proxies: self.front_proxies,
             preauth: self.preauth,
         });
-        let (stop, grace) = (api.stop.clone(), api.config.grace_period);
+        let (stop, grace) = (api.stop.clone(), api.config.flags.shutdown_grace_period);
         let serving = async {
             let served = serve::run(listener, self.tls, chain, stop, grace).await;
             served.inspect_err(|_| api.leaving.cancel()).context("cannot accept connections")
@@ -240,16 +245,21 @@ async fn first_panic(tasks: &mut JoinSet<()>) -> Option<tokio::task::JoinError> 
     }
 }
 
-fn backend(config: &Config) -> Result<Backend, tls::Error> {
-    let identity = config.kubelet_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose()?;
-    let kubelet = tls::client_config(&config.kubelet_ca, identity)?;
+fn client_certificate(cert: &Option<PathBuf>, key: &Option<PathBuf>) -> Result<Option<Arc<ReloadingCert>>, tls::Error> {
+    cert.as_ref().zip(key.as_ref()).map(|(cert, key)| ReloadingCert::load(cert, key)).transpose()
+}
+
+fn backend(flags: &Flags, dialer: Dialer) -> Result<Backend, tls::Error> {
+    let identity = client_certificate(&flags.kubelet_client_certificate, &flags.kubelet_client_key)?;
+    let ca = flags.kubelet_certificate_authority.as_ref().unwrap_or(&flags.client_ca_file);
+    let kubelet = tls::client_config(ca, identity)?;
     let verifier = Arc::new(daemon::skip_verify::SkipVerify);
     let unverified = rustls::ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
-    Ok(Backend::new(Arc::new(kubelet), Arc::new(unverified)))
+    Ok(Backend::new(Arc::new(kubelet), Arc::new(unverified), dialer))
 }
 
 fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
@@ -257,7 +267,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     api.health.live("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
     let known = started.clone();
     api.health.ready("etcd-readiness", move || known.store.lock().clone().map_or(Ok(()), Err));
-    started.startup.register(&api.health, api.config.livez_grace_period);
+    started.startup.register(&api.health, api.config.flags.livez_grace_period);
     crate::log_check::register(&api.health);
     api.separate_stores.register(&api.health);
     let (caches, leases) = (api.caches.clone(), api.leases());

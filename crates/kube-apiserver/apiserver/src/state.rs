@@ -27,15 +27,14 @@ use apiserver_request::flow_control::Flow;
 use apiserver_rest::bootstrap::control_plane::{ControlPlaneContext, EndpointReconciler};
 use apiserver_rest::call::{RestContext, RestOptions};
 use apiserver_rest::proxy::Backend;
-use apiserver_rest::quota_storage;
 use apiserver_rest::write::allocation::ServiceAllocator;
 use apiserver_rest::write::{WriteContext, loopback};
 use apiserver_storage::cache::Caches;
 use apiserver_storage::keyed_mutex::KeyedMutex;
 use apiserver_storage::listers::Listers;
-use apiserver_storage::objects::{Current, Storage, Swapped};
-use apiserver_storage::service_resolver;
+use apiserver_storage::objects::{Current, Objects, Storage, Swapped};
 use apiserver_storage::store::Store;
+use apiserver_storage::{objects, service_resolver};
 use arc_swap::ArcSwap;
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -57,7 +56,6 @@ pub struct Api {
     /// The main store. Leases and Events may be in others.
     pub store: Store,
     pub(crate) separate_stores: SeparateStores,
-    /// The catalog of built-in kinds.
     pub builtin: Arc<Catalog>,
     /// The current catalog, including custom resources.
     pub(crate) catalogs: ArcSwap<Catalog>,
@@ -129,7 +127,7 @@ impl Storage for Api {
     }
 
     fn event_ttl(&self) -> Duration {
-        self.config.event_ttl
+        self.config.flags.event_ttl
     }
 
     fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant) {
@@ -145,7 +143,7 @@ impl Storage for Api {
 
 impl PluginRuntime for Api {
     fn admission_flags(&self) -> &AdmissionFlags {
-        &self.config.admission
+        &self.config.flags.admission
     }
 
     fn admission_metrics(&self) -> &AdmissionMetrics {
@@ -159,7 +157,7 @@ impl AdmissionContext for Api {
     }
 
     fn allow_privileged(&self) -> bool {
-        self.config.allow_privileged
+        self.config.flags.allow_privileged
     }
 
     fn pod_security_metrics(&self) -> &PodSecurityMetrics {
@@ -191,11 +189,15 @@ impl DynamicContext for Api {
 
 impl QuotaStorage for Api {
     fn get_quota<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Option<Current>, ApiError>> {
-        quota_storage::get(self, namespace, name)
+        Box::pin(objects::live(self, self.kind("", "v1", "resourcequotas"), namespace, name))
     }
 
     fn update_quota<'a>(&'a self, quota: &'a Value, revision: u64) -> BoxFuture<'a, Result<Swapped, ApiError>> {
-        quota_storage::update(self, quota, revision)
+        Box::pin(async move {
+            let kind = self.kind("", "v1", "resourcequotas");
+            let objects = Objects::of(self, kind);
+            objects.write(kind, &objects.encode(kind, quota).await?, revision.into(), false).await
+        })
     }
 }
 
@@ -216,15 +218,12 @@ impl WriteContext for Api {
 impl RestContext for Api {
     fn rest_options(&self) -> RestOptions<'_> {
         RestOptions {
-            request_timeout: self.config.request_timeout,
-            min_watch_timeout: self.config.min_watch_timeout,
-            kubelet_address_types: &self.config.kubelet_address_types,
-            accounts: &self.config.accounts,
+            request_timeout: self.config.flags.request_timeout,
+            min_watch_timeout: Duration::from_secs(self.config.flags.min_request_timeout.get().into()),
+            paginates_version_zero: !self.config.flags.watch_cache,
+            kubelet_address_types: &self.config.flags.kubelet_preferred_address_types,
+            accounts: &self.config.flags.accounts,
         }
-    }
-
-    fn paginates_version_zero(&self) -> bool {
-        self.config.paginates_version_zero
     }
 
     fn authenticator(&self) -> &Authenticator {

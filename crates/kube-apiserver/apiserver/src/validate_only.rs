@@ -24,19 +24,20 @@ use crate::etcd_overrides::SeparateStores;
 pub async fn load_files(mut config: Config) -> anyhow::Result<()> {
     apiserver_auth::authn::jwt_provider::install();
     let (catalog, metrics) = (Catalog::of(config.features), Metrics::default());
-    ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
-    Manifests::load(&config.admission, &catalog).await?;
+    ClientTrust::load(&config.flags.client_ca_file).context("failed to load --client-ca-file")?;
+    Manifests::load(&config.flags.admission, &catalog).await?;
     let egress = config.egress(&metrics)?;
     let dialer = egress.dialer(Network::ControlPlane);
     // The client connects at its first request, and nothing here makes one.
     let store = Store::connect(&config.store, &catalog, &metrics, Dialer::default()).await;
     let store = store.context("failed to set up etcd storage")?;
     SeparateStores::connect(&config.etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd)).await?;
-    let (caches, _revisions) = Caches::new(catalog.stored().collect(), store);
-    let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), &metrics)).await;
+    let (caches, _revisions) = Caches::new(catalog.stored().collect(), store, None, None);
+    let tokens = Box::pin(Tokens::connect(&mut config.flags.accounts, caches.clone(), &metrics)).await;
     let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
-    config.authentication.build(tokens, &caches, &metrics, egress).context("failed to set up authentication")?;
-    config.audit.validate(&dialer).context("failed to set up audit logging")?;
-    Authorizer::new(&caches, &config.authorization, &metrics, dialer).context("failed to set up authorization")?;
+    config.flags.authentication.build(tokens, &caches, &metrics, egress).context("failed to set up authentication")?;
+    config.flags.audit.validate(&dialer).context("failed to set up audit logging")?;
+    Authorizer::new(&caches, &config.flags.authorization, &metrics, dialer)
+        .context("failed to set up authorization")?;
     Ok(())
 }

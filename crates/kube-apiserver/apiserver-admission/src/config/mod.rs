@@ -100,7 +100,6 @@ pub struct AdmissionFlags {
     pub(crate) settings: Arc<Settings>,
 }
 
-/// A plugin that a flag names.
 #[derive(Clone, Debug, PartialEq)]
 struct NamedPlugin {
     name: String,

@@ -12,7 +12,6 @@ pub fn mutation(configuration: &str, webhook: &str, mutated: bool) -> String {
     object(&[("configuration", json!(configuration)), ("webhook", json!(webhook)), ("mutated", json!(mutated))])
 }
 
-/// Records the patch of a webhook.
 pub fn patch(configuration: &str, webhook: &str, patch: &[Map<String, Value>]) -> String {
     object(&[
         ("configuration", json!(configuration)),
@@ -22,7 +21,6 @@ pub fn patch(configuration: &str, webhook: &str, patch: &[Map<String, Value>]) -
     ])
 }
 
-/// Records one failed validation of a policy.
 pub fn validation_failure(message: &str, policy: &str, binding: &str, index: usize, actions: &[String]) -> String {
     object(&[
         ("message", json!(message)),

@@ -19,14 +19,12 @@ mod subject;
 pub mod type_checking;
 mod webhook;
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use api::table::Sub;
 use api::{ApiError, meta};
 use apiserver_auth::authz::Authorizer;
 use apiserver_model::catalog::Kind;
-use apiserver_model::options::Deletion;
 use apiserver_model::webhook::WebhookTransport;
 use apiserver_model::{scale, validation};
 use apiserver_request::request::{Request, Writer};
@@ -43,7 +41,7 @@ use self::webhook::Invocation;
 use crate::config::PluginName;
 use crate::metrics::Step;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, PluginRuntime, run};
+use crate::plugin::{Attributes, PluginRuntime, Runner};
 
 pub use self::config::DynamicConfig;
 pub use self::manifests::Manifests;
@@ -52,30 +50,17 @@ const GROUP: &str = "admissionregistration.k8s.io";
 
 /// Provides the dependencies of admission webhooks and policies.
 pub trait DynamicContext: PluginRuntime + Listers + WebhookTransport {
-    /// Returns the compiled webhook configurations and policies.
     fn dynamic_config(&self) -> &DynamicConfig;
 
     /// Returns the authorizer, which CEL expressions can query.
     fn authorizer(&self) -> &Authorizer;
 }
 
-impl<P: Deref<Target: DynamicContext> + Send + Sync> DynamicContext for P {
-    fn dynamic_config(&self) -> &DynamicConfig {
-        (**self).dynamic_config()
-    }
-
-    fn authorizer(&self) -> &Authorizer {
-        (**self).authorizer()
-    }
-}
-
 /// A request whose object is admitted but not stored, such as an Eviction, a review or the options of `exec`.
 pub struct TransientRequest<'a> {
-    /// The dependencies of webhooks and policies.
     pub api: &'a dyn DynamicContext,
     /// The kind that the request's path names.
     pub kind: &'a Arc<Kind>,
-    /// The client's request.
     pub request: &'a Request,
 }
 
@@ -94,9 +79,7 @@ impl<'a> DynamicAdmission<'a> {
         attributes: Attributes<'a>,
         object: &Value,
     ) -> Result<Option<Self>, ApiError> {
-        let Some(request) = attributes.writer.request else {
-            return Ok(None);
-        };
+        let Some(request) = attributes.writer.request.filter(|_| !attributes.is_abridged) else { return Ok(None) };
         let Some(prepared) = configured_admission(api).await? else { return Ok(None) };
         let info = &request.info;
         // A side effect of a request, such as deleting the pod of an eviction, was already admitted as that request.
@@ -104,14 +87,9 @@ impl<'a> DynamicAdmission<'a> {
         let kind = api.catalog().find(&info.group, &info.version, &info.resource).cloned();
         let same = |kind: &Arc<Kind>| kind.storage_path == attributes.kind.storage_path;
         let Some(kind) = kind.filter(|kind| named && same(kind)) else { return Ok(None) };
-        let mut subject = Subject::new(api, request, attributes.operation, kind, object);
-        subject.dry_run = attributes.writer.dry_run;
-        match attributes.operation {
-            Operation::Create => subject.take_options("CreateOptions"),
-            Operation::Update => subject.take_options("UpdateOptions"),
-            Operation::Delete | Operation::Connect => {
-                subject.options = attributes.options.map_or(Value::Null, Deletion::shown);
-            }
+        let mut subject = Subject::new(api, request, attributes.operation, kind, object, attributes.writer.dry_run);
+        if let Some(options) = attributes.options {
+            subject.options = options.shown();
         }
         Ok(Some(Self { prepared, subject, attributes, rounds: Reinvocation::default() }))
     }
@@ -246,12 +224,7 @@ pub async fn validate_transient(
 }
 
 fn passing<'a>(call: &TransientRequest<'a>, operation: Operation, object: &Value, dry_run: bool) -> Subject<'a> {
-    let mut subject = Subject::new(call.api, call.request, operation, call.kind.clone(), object);
-    subject.dry_run = dry_run;
-    if operation == Operation::Create {
-        subject.take_options("CreateOptions");
-    }
-    subject
+    Subject::new(call.api, call.request, operation, call.kind.clone(), object, dry_run)
 }
 
 /// Runs mutating policies, then mutating webhooks, one at a time. Each sees the result of the previous one.
@@ -261,9 +234,9 @@ async fn mutate(
     objects: &mut Objects,
     rounds: &mut Reinvocation,
 ) -> Result<bool, ApiError> {
-    let (api, operation) = (subject.api, subject.operation);
+    let plugins = Runner { api: subject.api, step: Step::Admit, operation: subject.operation };
     let policies = policies::mutate(&prepared.mutating_policies, subject, objects, rounds);
-    let by_policies = run(api, PluginName::MutatingAdmissionPolicy, Step::Admit, operation, policies).await?;
+    let by_policies = plugins.run(PluginName::MutatingAdmissionPolicy, policies).await?;
     let hooks = Box::pin(async {
         let mut any = false;
         for (index, hook) in prepared.mutating.iter().enumerate() {
@@ -275,14 +248,14 @@ async fn mutate(
         }
         Ok(any)
     });
-    Ok(run(api, PluginName::MutatingAdmissionWebhook, Step::Admit, operation, hooks).await? || by_policies)
+    Ok(plugins.run(PluginName::MutatingAdmissionWebhook, hooks).await? || by_policies)
 }
 
 /// Runs validating policies, then all validating webhooks concurrently. The first denial is returned.
 async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
-    let (api, operation) = (subject.api, subject.operation);
+    let plugins = Runner { api: subject.api, step: Step::Validate, operation: subject.operation };
     let policies = policies::validate(&prepared.validating_policies, subject, objects);
-    run(api, PluginName::ValidatingAdmissionPolicy, Step::Validate, operation, policies).await?;
+    plugins.run(PluginName::ValidatingAdmissionPolicy, policies).await?;
     let hooks = Box::pin(async {
         let mut asked = Vec::new();
         for (index, hook) in prepared.validating.iter().enumerate() {
@@ -292,7 +265,7 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
         }
         subject.request.wait_for_webhooks(future::join_all(asked)).await.into_iter().collect()
     });
-    run(api, PluginName::ValidatingAdmissionWebhook, Step::Validate, operation, hooks).await
+    plugins.run(PluginName::ValidatingAdmissionWebhook, hooks).await
 }
 
 /// Restores `managedFields`, with a warning, if a webhook has made them invalid.

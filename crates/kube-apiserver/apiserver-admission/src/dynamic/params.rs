@@ -15,11 +15,10 @@ use super::subject::Subject;
 /// The kind that a policy names.
 pub fn kind(api: &dyn Listers, named: &ParamKind) -> Result<Arc<Kind>, String> {
     let (version, name) = (named.api_version.as_deref().unwrap_or_default(), named.kind.as_deref().unwrap_or_default());
-    let (group, version) = version.split_once('/').unwrap_or(("", version));
-    let catalog = api.catalog();
-    let found = catalog.table.by_kind(group, version, name).and_then(|row| catalog.find(group, version, &row.plural));
-    let unknown = || format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={name}'");
-    found.cloned().ok_or_else(unknown)
+    api.catalog().by_type(version, name).cloned().ok_or_else(|| {
+        let (group, version) = version.split_once('/').unwrap_or(("", version));
+        format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={name}'")
+    })
 }
 
 /// Returns the parameters, for each of which the policy is evaluated once. A policy without parameters gets one `null`.

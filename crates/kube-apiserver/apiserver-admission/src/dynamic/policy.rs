@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api::k8s_openapi::Metadata;
 use apiserver_model::match_conditions;
 use apiserver_storage::cache::Cache;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -77,10 +78,9 @@ pub type CompiledPolicies<R> = HashMap<(String, i64), Arc<Policy<R>>>;
 
 /// A kind of policy, validating or mutating, and how its cached objects are compiled.
 pub trait PolicyKind: Sized {
-    type Policy: serde::de::DeserializeOwned;
+    type Policy: serde::de::DeserializeOwned + Metadata<Ty = ObjectMeta>;
     type Binding: serde::de::DeserializeOwned;
 
-    fn metadata(policy: &Self::Policy) -> &ObjectMeta;
     fn policy(policy: Self::Policy) -> Policy<Self>;
     /// Converts a binding, and returns it with the name of its policy.
     fn binding(binding: Self::Binding) -> (String, Binding);
@@ -113,7 +113,7 @@ pub fn ready<R: PolicyKind>(
                 continue;
             }
         };
-        let metadata = R::metadata(&typed);
+        let metadata = typed.metadata();
         let key = (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default());
         let policy = known.get(&key).cloned().unwrap_or_else(|| Arc::new(R::policy(typed)));
         now_known.insert(key, policy.clone());
@@ -178,10 +178,6 @@ impl PolicyKind for Validation {
     type Policy = ValidatingAdmissionPolicy;
     type Binding = ValidatingAdmissionPolicyBinding;
 
-    fn metadata(policy: &Self::Policy) -> &ObjectMeta {
-        &policy.metadata
-    }
-
     fn policy(policy: Self::Policy) -> Policy<Self> {
         let spec = policy.spec.unwrap_or_default();
         let criteria = constraints(&spec.match_constraints);
@@ -213,10 +209,6 @@ impl PolicyKind for Validation {
 impl PolicyKind for Mutation {
     type Policy = MutatingAdmissionPolicy;
     type Binding = MutatingAdmissionPolicyBinding;
-
-    fn metadata(policy: &Self::Policy) -> &ObjectMeta {
-        &policy.metadata
-    }
 
     fn policy(policy: Self::Policy) -> Policy<Self> {
         let spec = policy.spec.unwrap_or_default();

@@ -3,6 +3,7 @@
 use api::field::Error;
 use api::{ErrorList, Path, meta};
 use apiserver_model::catalog::Kind;
+use apiserver_model::object::items;
 use features::Gate;
 use serde_json::Value;
 
@@ -61,16 +62,13 @@ pub(super) fn log_ineffective_rules(kind: &Kind, configuration: &Value) {
 
 /// Returns a warning for each excluded resource that a webhook's rule names. Rules with wildcards get none.
 fn ineffective_rules(kind: &Kind, configuration: &Value) -> Vec<String> {
-    fn list<'a>(object: &'a Value, field: &str) -> &'a [Value] {
-        object[field].as_array().map_or(&[], Vec::as_slice)
-    }
     let mut warnings = Vec::new();
     if !kind.features.is_on(Gate::ExcludeAdmissionWebhookVirtualResources) {
         return warnings;
     }
-    for (i, webhook) in list(configuration, "webhooks").iter().enumerate() {
-        for (j, rule) in list(webhook, "rules").iter().enumerate() {
-            let has = |field, wanted: &str| list(rule, field).iter().any(|one| one == wanted);
+    for (i, webhook) in items(&configuration["webhooks"]).enumerate() {
+        for (j, rule) in items(&webhook["rules"]).enumerate() {
+            let has = |field, wanted: &str| items(&rule[field]).any(|one| one == wanted);
             if has("apiGroups", "*") || has("resources", "*") {
                 continue;
             }

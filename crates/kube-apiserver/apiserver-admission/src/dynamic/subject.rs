@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::selector::FieldSelector;
 use api::status::GroupResource;
 use api::table::Resource;
 use api::{ApiError, meta};
 use apiserver_auth::authz;
 use apiserver_model::authz::Attributes;
 use apiserver_model::catalog::Kind;
+use apiserver_model::http::info::equal_fields;
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::user::{AUTHENTICATED, User};
 use apiserver_model::validation;
@@ -61,6 +61,7 @@ impl<'a> Subject<'a> {
         operation: Operation,
         kind: Arc<Kind>,
         named: &Value,
+        dry_run: bool,
     ) -> Self {
         let others = api.catalog().versions(&kind).iter().filter(|other| !Arc::ptr_eq(other, &kind)).cloned().collect();
         let kinds: Vec<Arc<Kind>> = [vec![kind], others].concat();
@@ -88,8 +89,8 @@ impl<'a> Subject<'a> {
             subresource_kind,
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            dry_run: false,
-            options: Value::Null,
+            dry_run,
+            options: write_options(request, operation, dry_run),
             decisions: Decisions::default(),
             kinds,
         }
@@ -187,20 +188,6 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Sets the options of a create or an update, as the query has them.
-    pub fn take_options(&mut self, kind: &str) {
-        let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
-        if self.dry_run {
-            options["dryRun"] = json!(["All"]);
-        }
-        for field in ["fieldManager", "fieldValidation"] {
-            if let Some(value) = self.request.query.filled(field) {
-                options[field] = value.into();
-            }
-        }
-        self.options = options;
-    }
-
     pub fn refuse(&self, why: &str) -> ApiError {
         ApiError::forbidden(self.kinds[0].row.group_resource(), &self.name, why)
     }
@@ -295,15 +282,32 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// Returns the options of a create or an update, as the query has them. Other operations get null.
+fn write_options(request: &Request, operation: Operation, dry_run: bool) -> Value {
+    let kind = match operation {
+        Operation::Create => "CreateOptions",
+        Operation::Update => "UpdateOptions",
+        Operation::Delete | Operation::Connect => return Value::Null,
+    };
+    let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
+    if dry_run {
+        options["dryRun"] = json!(["All"]);
+    }
+    for field in ["fieldManager", "fieldValidation"] {
+        if let Some(value) = request.query.filled(field) {
+            options[field] = value.into();
+        }
+    }
+    options
+}
+
 fn attributes(check: &Check, label_selector: &str) -> Attributes {
     if !check.path.is_empty() {
         return Attributes { verb: check.verb.clone(), path: check.path.clone(), ..Attributes::default() };
     }
     let Check { verb, group, resource, namespace, name, .. } = check;
-    let selector = FieldSelector::parse(&check.field_selector).unwrap_or_default();
-    let equal = selector.terms().iter().filter(|term| !term.negated);
     Attributes {
-        fields: equal.map(|term| (term.field.clone(), term.value.clone())).collect(),
+        fields: equal_fields(&check.field_selector),
         selectors: [check.field_selector.as_str(), label_selector]
             .map(|raw| if raw.is_empty() { Value::Null } else { json!({"rawSelector": raw}) }),
         subresource: check.subresource.clone(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::meta;
 use apiserver_model::blocking;
 use apiserver_model::catalog::{Catalog, Kind};
+use apiserver_model::object::{items, text};
 use schema::cel::{Models, ResultType};
 use serde_json::{Value, json};
 
@@ -37,8 +38,8 @@ struct VariableTypes<'n> {
 
 fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
     let kinds = matched(catalog, &spec["matchConstraints"]);
-    let params = params(catalog, &spec["paramKind"]);
-    let mut about: Vec<VariableTypes> = kinds.iter().filter_map(|kind| about(kind, params.as_deref())).collect();
+    let params = catalog.by_type(text(&spec["paramKind"]["apiVersion"]), text(&spec["paramKind"]["kind"]));
+    let mut about: Vec<VariableTypes> = kinds.iter().filter_map(|kind| about(kind, params.map(Arc::as_ref))).collect();
     let mut warnings = Vec::new();
     let mut tell = |field: String, found: Vec<(&str, Vec<String>)>| {
         let wrong = found.into_iter().filter(|(_, errors)| !errors.is_empty());
@@ -50,14 +51,14 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
     };
     for (at, variable) in items(&spec["variables"]).enumerate() {
         let define =
-            |about: &mut VariableTypes| about.models.define(text(variable, "name"), text(variable, "expression"));
+            |about: &mut VariableTypes| about.models.define(text(&variable["name"]), text(&variable["expression"]));
         let errors: Vec<Vec<String>> = about.iter_mut().map(define).collect();
         let found = about.iter().map(|about| &*about.kind).zip(errors).collect();
         tell(format!("spec.variables[{at}].expression"), found);
     }
     for (at, validation) in items(&spec["validations"]).enumerate() {
         for (field, wanted) in [("expression", ResultType::Bool), ("messageExpression", ResultType::String)] {
-            let given = text(validation, field);
+            let given = text(&validation[field]);
             let found = about.iter().filter(|_| !given.is_empty());
             let found = found.map(|about| (&*about.kind, about.models.check(given, wanted))).collect();
             tell(format!("spec.validations[{at}].{field}"), found);
@@ -96,24 +97,9 @@ fn matched(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
     kinds
 }
 
-fn params(catalog: &Catalog, param_kind: &Value) -> Option<Arc<Kind>> {
-    let version = text(param_kind, "apiVersion");
-    let (group, version) = version.split_once('/').unwrap_or(("", version));
-    let row = catalog.table.by_kind(group, version, text(param_kind, "kind"))?;
-    catalog.find(group, version, &row.plural).cloned()
-}
-
 fn pairs<'v>(a: &'v Value, b: &'v Value) -> impl Iterator<Item = (&'v str, &'v str)> {
     let texts = |list: &'v Value| items(list).filter_map(Value::as_str);
     texts(a).flat_map(move |a| texts(b).map(move |b| (a, b)))
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn text<'v>(object: &'v Value, field: &str) -> &'v str {
-    object[field].as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -114,7 +114,6 @@ impl Webhook {
         }
     }
 
-    /// Calls a validating webhook.
     pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, turn: Invocation) -> Result<(), ApiError> {
         self.answer(subject, objects, turn, false).await.map(drop)
     }

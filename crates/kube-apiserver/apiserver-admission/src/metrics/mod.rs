@@ -24,7 +24,6 @@ pub enum Step {
     Validate,
 }
 
-/// The outcome of a webhook call.
 #[derive(Clone, Copy, Debug)]
 pub enum WebhookOutcome {
     Allowed,
@@ -50,7 +49,6 @@ pub struct AdmissionMetrics {
 }
 
 impl AdmissionMetrics {
-    /// Registers these metrics.
     pub fn register(r: &mut Registry) -> Self {
         let name = |what: &str| format!("apiserver_admission_{what}_admission_duration_seconds");
         let named = ["name", "type", "operation", "rejected"];

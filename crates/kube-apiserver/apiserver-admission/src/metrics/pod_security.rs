@@ -14,7 +14,6 @@ pub struct PodSecurityMetrics {
 }
 
 impl PodSecurityMetrics {
-    /// Registers these metrics.
     pub fn register(r: &mut Registry) -> Self {
         let all =
             ["decision", "policy_level", "policy_version", "mode", "request_operation", "resource", "subresource"];

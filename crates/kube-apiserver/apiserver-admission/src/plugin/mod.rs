@@ -1,16 +1,16 @@
-//! The interface of built-in admission plugins.
+//! What a built-in admission plugin is given, and how it is run and timed.
 
 #[cfg(test)]
 pub(crate) mod testing;
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use api::status::GroupResource;
-use api::{ApiError, meta};
+use api::{ApiError, ErrorList, meta};
 use apiserver_model::authz::Authorize;
 use apiserver_model::catalog::Kind;
 use apiserver_model::options::Deletion;
+use apiserver_model::validation;
 use apiserver_request::request::Writer;
 use apiserver_storage::cache::Entry;
 use apiserver_storage::listers::Listers;
@@ -22,52 +22,27 @@ use crate::metrics::pod_security::PodSecurityMetrics;
 use crate::metrics::{AdmissionMetrics, Step};
 use crate::operation::Operation;
 
-/// A built-in admission plugin. Both phases accept everything by default.
-///
-/// To add a plugin, implement this trait and list the type in `chain::mutating_plugins`, `chain::validating_plugins`
-/// or both. Plugins are dispatched statically, so calling one does not allocate.
+/// The write being admitted, and the dependencies that a plugin may use.
 ///
 /// In a status write, the spec of a pod, ReplicaSet or Deployment may be incomplete: see docs/design/api-server.md.
-pub(crate) trait Plugin {
-    /// The plugin's name in flags and metrics. A plugin without one always runs and is not timed.
-    const NAME: Option<PluginName>;
-
-    /// Mutates or rejects an object before validation. Runs again if a webhook or policy changes the object, so it
-    /// must be idempotent.
-    fn admit(_attributes: &Attributes<'_>, _object: &mut Value) -> impl Future<Output = Result<(), ApiError>> + Send {
-        std::future::ready(Ok(()))
-    }
-
-    /// Accepts or rejects the final object. For a deletion, this is the stored object.
-    fn validate(_attributes: &Attributes<'_>, _object: &Value) -> impl Future<Output = Result<(), ApiError>> + Send {
-        std::future::ready(Ok(()))
-    }
-}
-
-/// The write being admitted, and the dependencies that a plugin may use.
 #[derive(Clone, Copy)]
 pub struct Attributes<'a> {
-    /// The kind of the object.
     pub kind: &'a Kind,
-    /// The user, time and dry-run mode of the write.
     pub writer: &'a Writer<'a>,
-    /// The operation being performed.
     pub operation: Operation,
     /// The subresource, or empty for the main resource.
     pub subresource: &'a str,
     /// The stored object, for updates and deletions.
     pub old: Option<&'a Value>,
-    /// The options of a deletion.
     pub options: Option<&'a Deletion>,
+    /// Whether the objects lack parts of their spec. Webhooks and policies must not see them, and are skipped.
+    pub is_abridged: bool,
     /// Read access to other objects.
     pub listers: &'a dyn Listers,
     /// Checks additional permissions of the user.
     pub authorizer: &'a dyn Authorize,
-    /// The admission flags and plugin configuration.
     pub flags: &'a AdmissionFlags,
-    /// The value of `--allow-privileged`.
     pub allow_privileged: bool,
-    /// The counters of the PodSecurity plugin.
     pub pod_security_metrics: &'a PodSecurityMetrics,
 }
 
@@ -115,37 +90,37 @@ impl Attributes<'_> {
     pub(crate) fn refuse(&self, name: &str, why: &str) -> ApiError {
         ApiError::forbidden(self.kind.row.group_resource(), name, why)
     }
+
+    /// Fails with 422 if there are any errors.
+    pub(crate) fn require_valid(&self, object: &Value, errors: &ErrorList) -> Result<(), ApiError> {
+        validation::refuse(self.kind, object, errors)
+    }
 }
 
 /// Provides the flags that enable plugins and the metrics that time them.
 pub trait PluginRuntime: Send + Sync {
-    /// Returns the admission flags and plugin configuration.
     fn admission_flags(&self) -> &AdmissionFlags;
 
-    /// Returns the admission metrics.
     fn admission_metrics(&self) -> &AdmissionMetrics;
 }
 
-impl<P: Deref<Target: PluginRuntime> + Send + Sync> PluginRuntime for P {
-    fn admission_flags(&self) -> &AdmissionFlags {
-        (**self).admission_flags()
-    }
-
-    fn admission_metrics(&self) -> &AdmissionMetrics {
-        (**self).admission_metrics()
-    }
+/// Runs the plugins of one admission step.
+pub(crate) struct Runner<'a> {
+    pub api: &'a dyn PluginRuntime,
+    pub step: Step,
+    pub operation: Operation,
 }
 
-/// Runs and times a plugin's work, unless the plugin is disabled.
-pub(crate) async fn run<T: Default>(
-    api: &dyn PluginRuntime,
-    plugin: PluginName,
-    step: Step,
-    operation: Operation,
-    work: impl Future<Output = Result<T, ApiError>>,
-) -> Result<T, ApiError> {
-    if !api.admission_flags().is_enabled(plugin) {
-        return Ok(T::default());
+impl Runner<'_> {
+    /// Runs and times a plugin's work, unless the plugin is disabled.
+    pub async fn run<T: Default>(
+        &self,
+        plugin: PluginName,
+        work: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        if !self.api.admission_flags().is_enabled(plugin) {
+            return Ok(T::default());
+        }
+        self.api.admission_metrics().measure(Some(plugin), self.step, self.operation, work).await
     }
-    api.admission_metrics().measure(Some(plugin), step, operation, work).await
 }

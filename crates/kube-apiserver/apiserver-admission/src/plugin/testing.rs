@@ -16,8 +16,13 @@ impl Authorize for DenyAll {
     }
 }
 
-/// Admits the creation of `object` through both phases of `P`, with default flags, and returns the result.
-pub(crate) async fn create<P: Plugin>(listers: &StaticListers, mut object: Value) -> Result<Value, ApiError> {
+/// Admits the creation of `object` through both phases of a plugin, with default flags, and returns the result.
+pub(crate) async fn create(
+    listers: &StaticListers,
+    admit: impl AsyncFn(&Attributes<'_>, &mut Value) -> Result<(), ApiError>,
+    validate: impl AsyncFn(&Attributes<'_>, &Value) -> Result<(), ApiError>,
+    mut object: Value,
+) -> Result<Value, ApiError> {
     let kind = listers.builtin().stored().find(|kind| object["kind"] == *kind.row.kind).expect("a built-in kind");
     let arguments = AdmissionFlags::augment_args(clap::Command::new("test")).get_matches_from(["test"]);
     let attributes = Attributes {
@@ -27,13 +32,14 @@ pub(crate) async fn create<P: Plugin>(listers: &StaticListers, mut object: Value
         subresource: "",
         old: None,
         options: None,
+        is_abridged: false,
         listers,
         authorizer: &DenyAll,
         flags: &AdmissionFlags::from_arg_matches(&arguments).expect("the defaults are valid"),
         allow_privileged: false,
         pod_security_metrics: &PodSecurityMetrics::register(&mut Registry::default()),
     };
-    P::admit(&attributes, &mut object).await?;
-    P::validate(&attributes, &object).await?;
+    admit(&attributes, &mut object).await?;
+    validate(&attributes, &object).await?;
     Ok(object)
 }

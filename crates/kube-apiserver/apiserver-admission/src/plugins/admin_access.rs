@@ -5,31 +5,22 @@ use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const GROUP: &str = "resource.k8s.io";
 const LABEL: &str = "resource.kubernetes.io/admin-access";
 
-/// Restricts admin access to devices to labelled namespaces.
-pub struct AdminAccess;
-
-impl Plugin for AdminAccess {
-    const NAME: Option<PluginName> = None;
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        let Some(path) = gained(a, object) else { return Ok(()) };
-        // The label may just have been added or removed through another server.
-        a.listers.caches().fresh().await?;
-        let namespace = a.listers.cached("namespaces").get(meta::namespace(object));
-        if namespace.is_some_and(|namespace| namespace.value()["metadata"]["labels"][LABEL] == "true") {
-            return Ok(());
-        }
-        let why = format!("admin access to devices requires the `{LABEL}: true` label on the containing namespace");
-        let errors = ErrorList::from_iter([Error::forbidden(&path.child("adminAccess"), &why)]);
-        Err(ApiError::invalid(GROUP, &a.kind.row.kind, meta::name(object), &errors))
+pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    let Some(path) = gained(a, object) else { return Ok(()) };
+    // The label may just have been added or removed through another server.
+    a.listers.caches().fresh().await?;
+    let namespace = a.listers.cached("namespaces").get(meta::namespace(object));
+    if namespace.is_some_and(|namespace| namespace.value()["metadata"]["labels"][LABEL] == "true") {
+        return Ok(());
     }
+    let why = format!("admin access to devices requires the `{LABEL}: true` label on the containing namespace");
+    a.require_valid(object, &ErrorList::from_iter([Error::forbidden(&path.child("adminAccess"), &why)]))
 }
 
 /// Returns the field with which this write adds admin access. Specs and allocations are immutable, so existing admin

@@ -1,14 +1,13 @@
 //! AlwaysPullImages: keeps pods from using an image that is cached on a node without the credentials to pull it.
 
+use apiserver_model::object::items;
 use std::collections::HashSet;
 
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::items;
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 /// A list in the pod spec, and the pointers to the image and the pull policy in its items.
 const PLACES: [(&str, &str, &str); 4] = [
@@ -18,28 +17,21 @@ const PLACES: [(&str, &str, &str); 4] = [
     ("volumes", "/image/reference", "/image/pullPolicy"),
 ];
 
-/// Forces `imagePullPolicy: Always`.
-pub struct AlwaysPullImages;
-
-impl Plugin for AlwaysPullImages {
-    const NAME: Option<PluginName> = Some(PluginName::AlwaysPullImages);
-
-    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
-        for (list, nth, policy) in not_always_pulled(a, pod) {
-            pod["spec"][list][nth].pointer_mut(policy).into_iter().for_each(|policy| *policy = "Always".into());
-        }
-        Ok(())
+pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+    for (list, nth, policy) in not_always_pulled(a, pod) {
+        pod["spec"][list][nth].pointer_mut(policy).into_iter().for_each(|policy| *policy = "Always".into());
     }
+    Ok(())
+}
 
-    /// Checks the policy again, because a webhook may have changed it.
-    async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-        let Some((list, nth, policy)) = not_always_pulled(a, pod).into_iter().next() else { return Ok(()) };
-        let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
-        Err(a.refuse(
-            meta::name(pod),
-            &format!("spec.{list}[{nth}]{field}: Unsupported value: {given}: supported values: \"Always\""),
-        ))
-    }
+/// Checks the policy again, because a webhook may have changed it.
+pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+    let Some((list, nth, policy)) = not_always_pulled(a, pod).into_iter().next() else { return Ok(()) };
+    let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
+    Err(a.refuse(
+        meta::name(pod),
+        &format!("spec.{list}[{nth}]{field}: Unsupported value: {given}: supported values: \"Always\""),
+    ))
 }
 
 /// Returns the places where the pod has a new image with a pull policy other than `Always`.

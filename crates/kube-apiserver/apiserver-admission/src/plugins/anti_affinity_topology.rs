@@ -1,9 +1,9 @@
 //! LimitPodHardAntiAffinityTopology: keeps one pod from excluding others from a whole zone.
 
 use api::{ApiError, meta};
+use apiserver_model::object::items;
 use serde_json::Value;
 
-use super::items;
 use crate::plugin::Attributes;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";

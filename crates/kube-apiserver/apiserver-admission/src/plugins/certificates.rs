@@ -12,59 +12,50 @@ use x509_parser::prelude::{FromDer as _, X509Name};
 
 use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 pub(super) const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
-/// Records the requester of a CSR, and runs the enabled certificate checks.
-pub struct Certificates;
-
-impl Plugin for Certificates {
-    const NAME: Option<PluginName> = None;
-
-    /// Sets the requester of a new CSR to the user who creates it.
-    async fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
-        if !is_request(a, "") || a.operation != Operation::Create {
-            return Ok(());
-        }
-        let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
-        let user = a.writer.user;
-        for (field, value) in [("username", &user.name), ("uid", &user.uid)] {
-            spec.remove(field);
-            if !value.is_empty() {
-                spec.insert(field.to_owned(), json!(value));
-            }
-        }
-        spec.insert("groups".to_owned(), json!(user.groups));
-        spec.remove("extra");
-        if !user.extra.is_empty() {
-            spec.insert("extra".to_owned(), json!(user.extra));
-        }
-        Ok(())
+/// Sets the requester of a new CSR to the user who creates it.
+pub fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
+    if !is_request(a, "") || a.operation != Operation::Create {
+        return Ok(());
     }
-
-    async fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
-        let signer = request.pointer("/spec/signerName").and_then(Value::as_str).unwrap_or_default();
-        let old = a.old.unwrap_or(&Value::Null);
-        match a.operation {
-            Operation::Create
-                if is_request(a, "")
-                    && signer == CLIENT_SIGNER
-                    && a.is_on(PluginName::CertificateSubjectRestriction) =>
-            {
-                subject(a, request)
-            }
-            Operation::Update if is_request(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
-                permitted(a, request, signer, "approve")
-            }
-            Operation::Update
-                if is_request(a, "status") && is_signed(old, request) && a.is_on(PluginName::CertificateSigning) =>
-            {
-                permitted(a, request, signer, "sign")
-            }
-            _ => Ok(()),
+    let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
+    let user = a.writer.user;
+    for (field, value) in [("username", &user.name), ("uid", &user.uid)] {
+        spec.remove(field);
+        if !value.is_empty() {
+            spec.insert(field.to_owned(), json!(value));
         }
+    }
+    spec.insert("groups".to_owned(), json!(user.groups));
+    spec.remove("extra");
+    if !user.extra.is_empty() {
+        spec.insert("extra".to_owned(), json!(user.extra));
+    }
+    Ok(())
+}
+
+pub fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+    let signer = request.pointer("/spec/signerName").and_then(Value::as_str).unwrap_or_default();
+    let old = a.old.unwrap_or(&Value::Null);
+    match a.operation {
+        Operation::Create
+            if is_request(a, "") && signer == CLIENT_SIGNER && a.is_on(PluginName::CertificateSubjectRestriction) =>
+        {
+            subject(a, request)
+        }
+        Operation::Update if is_request(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
+            permitted(a, request, signer, "approve")
+        }
+        Operation::Update
+            if is_request(a, "status") && is_signed(old, request) && a.is_on(PluginName::CertificateSigning) =>
+        {
+            permitted(a, request, signer, "sign")
+        }
+        _ => Ok(()),
     }
 }
 

@@ -4,32 +4,23 @@ use api::quantity::Quantity;
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 const WHY: &str = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \
                    support resize";
 
-/// Allows a PVC to grow only if its StorageClass supports expansion.
-pub struct PersistentVolumeClaimResize;
-
-impl Plugin for PersistentVolumeClaimResize {
-    const NAME: Option<PluginName> = Some(PluginName::PersistentVolumeClaimResize);
-
-    async fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
-        let Some(old) =
-            a.old.filter(|old| a.is(Operation::Update, "persistentvolumeclaims") && size(claim) > size(old))
-        else {
-            return Ok(());
-        };
-        let class = class(claim);
-        let classes = a.listers.cached("storageclasses");
-        a.listers.caches().own_writes(classes).await?;
-        let grows = classes.get(class).is_some_and(|class| class.value()["allowVolumeExpansion"] == true);
-        if grows && class == self::class(old) { Ok(()) } else { Err(a.refuse(meta::name(claim), WHY)) }
-    }
+pub async fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
+    let Some(old) = a.old.filter(|old| a.is(Operation::Update, "persistentvolumeclaims") && size(claim) > size(old))
+    else {
+        return Ok(());
+    };
+    let class = class(claim);
+    let classes = a.listers.cached("storageclasses");
+    a.listers.caches().own_writes(classes).await?;
+    let grows = classes.get(class).is_some_and(|class| class.value()["allowVolumeExpansion"] == true);
+    if grows && class == self::class(old) { Ok(()) } else { Err(a.refuse(meta::name(claim), WHY)) }
 }
 
 fn size(claim: &Value) -> Option<Quantity> {

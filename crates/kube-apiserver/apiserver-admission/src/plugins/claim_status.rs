@@ -2,6 +2,7 @@
 //! allocating needs `resourceclaims/binding`, and reporting on devices needs `resourceclaims/driver` with the driver's
 //! name.
 
+use apiserver_model::object::items;
 use std::collections::BTreeSet;
 
 use api::field::{Error, Path};
@@ -9,39 +10,26 @@ use api::{ApiError, ErrorList, meta};
 use apiserver_model::authz;
 use serde_json::{Value, json};
 
-use super::items;
-use crate::config::PluginName;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const GROUP: &str = "resource.k8s.io";
 const CLAIMS: &str = "resourceclaims";
 
-/// Authorizes changes to each part of a ResourceClaim's status.
-pub struct ResourceClaimStatus;
-
-impl Plugin for ResourceClaimStatus {
-    const NAME: Option<PluginName> = None;
-
-    async fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
-        let Some(old) = a.old.filter(|_| a.subresource == "status" && a.kind.is(GROUP, CLAIMS)) else { return Ok(()) };
-        let verb = a.writer.request.map_or("update", |request| &request.info.verb);
-        let (now, before) = (&claim["status"], &old["status"]);
-        let mut errors = ErrorList::new();
-        if ["allocation", "reservedFor"].iter().any(|field| !is_same(&now[field], &before[field])) {
-            binding(a, verb, &mut errors);
-        }
-        // Removing the allocation also removes the device statuses of all drivers, which needs no further permission.
-        if !now["allocation"].is_null() {
-            for name in changed_drivers(&now["devices"], &before["devices"]) {
-                driver(a, verb, claim, name, &mut errors);
-            }
-        }
-        if errors.is_empty() {
-            Ok(())
-        } else {
-            Err(ApiError::invalid(GROUP, &a.kind.row.kind, meta::name(claim), &errors))
+pub fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
+    let Some(old) = a.old.filter(|_| a.subresource == "status" && a.kind.is(GROUP, CLAIMS)) else { return Ok(()) };
+    let verb = a.writer.request.map_or("update", |request| &request.info.verb);
+    let (now, before) = (&claim["status"], &old["status"]);
+    let mut errors = ErrorList::new();
+    if ["allocation", "reservedFor"].iter().any(|field| !is_same(&now[field], &before[field])) {
+        binding(a, verb, &mut errors);
+    }
+    // Removing the allocation also removes the device statuses of all drivers, which needs no further permission.
+    if !now["allocation"].is_null() {
+        for name in changed_drivers(&now["devices"], &before["devices"]) {
+            driver(a, verb, claim, name, &mut errors);
         }
     }
+    a.require_valid(claim, &errors)
 }
 
 /// Devices are not namespaced, so this needs a cluster-wide permission.

@@ -1,33 +1,25 @@
 //! NodeDeclaredFeatureValidator: rejects pod updates that an older kubelet would silently ignore.
 
 use api::{ApiError, meta, node_features};
+use apiserver_model::object::items;
 use serde_json::Value;
 
-use super::items;
-use crate::config::PluginName;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
-/// Rejects pod updates that need a feature the node does not declare.
-pub struct NodeDeclaredFeatureValidator;
-
-impl Plugin for NodeDeclaredFeatureValidator {
-    const NAME: Option<PluginName> = Some(PluginName::NodeDeclaredFeatureValidator);
-
-    async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-        let mut missing = a.resized(pod).map(|old| needed(&pod["spec"], &old["spec"])).unwrap_or_default();
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let Some(node) = a.node_of(pod).await? else { return Ok(()) };
-        let declared = node.status.and_then(|status| status.declared_features).unwrap_or_default();
-        missing.retain(|feature| !declared.iter().any(|has| has == feature));
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let (missing, node) = (missing.join(", "), node.metadata.name.unwrap_or_default());
-        let why = format!("pod update requires features {missing} which are not available on node {node:?}");
-        Err(a.refuse(meta::name(pod), &why))
+pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+    let mut missing = a.resized(pod).map(|old| needed(&pod["spec"], &old["spec"])).unwrap_or_default();
+    if missing.is_empty() {
+        return Ok(());
     }
+    let Some(node) = a.node_of(pod).await? else { return Ok(()) };
+    let declared = node.status.and_then(|status| status.declared_features).unwrap_or_default();
+    missing.retain(|feature| !declared.iter().any(|has| has == feature));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let (missing, node) = (missing.join(", "), node.metadata.name.unwrap_or_default());
+    let why = format!("pod update requires features {missing} which are not available on node {node:?}");
+    Err(a.refuse(meta::name(pod), &why))
 }
 
 fn needed(new: &Value, old: &Value) -> Vec<&'static str> {

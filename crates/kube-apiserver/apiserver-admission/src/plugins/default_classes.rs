@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 /// The settings of one of the two plugins.
 struct Rule {
@@ -46,30 +46,22 @@ const RULES: [Rule; 2] = [
     },
 ];
 
-/// Runs DefaultStorageClass and DefaultIngressClass, if enabled.
-pub struct DefaultClasses;
-
-impl Plugin for DefaultClasses {
-    const NAME: Option<PluginName> = None;
-
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        let here = |rule: &&Rule| a.kind.is(rule.group, rule.plural) && a.is_on(rule.plugin);
-        let Some(rule) =
-            RULES.iter().find(here).filter(|_| a.operation == Operation::Create && a.subresource.is_empty())
-        else {
-            return Ok(());
-        };
-        if names_class(rule, object) {
-            return Ok(());
-        }
-        let classes = a.listers.cached(rule.classes);
-        a.listers.caches().own_writes(classes).await?;
-        let classes: Vec<Value> = classes.all().into_iter().map(|class| class.value()).collect();
-        if let (Some(class), Some(spec)) = (default_of(rule, &classes), object["spec"].as_object_mut()) {
-            spec.insert(rule.field.to_owned(), class.into());
-        }
-        Ok(())
+pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    let here = |rule: &&Rule| a.kind.is(rule.group, rule.plural) && a.is_on(rule.plugin);
+    let Some(rule) = RULES.iter().find(here).filter(|_| a.operation == Operation::Create && a.subresource.is_empty())
+    else {
+        return Ok(());
+    };
+    if names_class(rule, object) {
+        return Ok(());
     }
+    let classes = a.listers.cached(rule.classes);
+    a.listers.caches().own_writes(classes).await?;
+    let classes: Vec<Value> = classes.all().into_iter().map(|class| class.value()).collect();
+    if let (Some(class), Some(spec)) = (default_of(rule, &classes), object["spec"].as_object_mut()) {
+        spec.insert(rule.field.to_owned(), class.into());
+    }
+    Ok(())
 }
 
 /// An empty name counts too: it explicitly requests no class.

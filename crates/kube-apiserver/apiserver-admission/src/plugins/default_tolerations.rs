@@ -4,26 +4,18 @@
 use api::ApiError;
 use serde_json::{Value, json};
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
-/// Adds the default tolerations for not-ready and unreachable nodes.
-pub struct DefaultTolerationSeconds;
-
-impl Plugin for DefaultTolerationSeconds {
-    const NAME: Option<PluginName> = Some(PluginName::DefaultTolerationSeconds);
-
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        // Also on update, because a manifest that is applied again lacks the tolerations added here.
-        if a.is(Operation::Create, "pods") || a.is(Operation::Update, "pods") {
-            let flags = &a.flags;
-            add(object, [flags.default_not_ready_toleration_seconds, flags.default_unreachable_toleration_seconds]);
-        }
-        Ok(())
+pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    // Also on update, because a manifest that is applied again lacks the tolerations added here.
+    if a.is(Operation::Create, "pods") || a.is(Operation::Update, "pods") {
+        let flags = &a.flags;
+        add(object, [flags.default_not_ready_toleration_seconds, flags.default_unreachable_toleration_seconds]);
     }
+    Ok(())
 }
 
 fn add(pod: &mut Value, seconds: [i64; 2]) {

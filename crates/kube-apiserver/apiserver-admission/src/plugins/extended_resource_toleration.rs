@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::ApiError;
+use apiserver_model::object::{items, push};
 use registry::validation::resources::is_extended;
 use serde_json::{Value, json};
 
-use super::items;
 use crate::plugin::Attributes;
 
 /// Adds a toleration for each extended resource that a pod requests.
@@ -17,10 +17,7 @@ pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> 
     for name in BTreeSet::from_iter(requests.map(|(name, _)| name).filter(|name| is_extended(name)).cloned()) {
         let wanted = json!({"key": name, "operator": "Exists", "effect": "NoSchedule"});
         if !items(&spec["tolerations"]).any(|toleration| *toleration == wanted) {
-            match &mut spec["tolerations"] {
-                Value::Array(all) => all.push(wanted),
-                absent => *absent = json!([wanted]),
-            }
+            push(&mut spec["tolerations"], wanted);
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! ImagePolicyWebhook: asks a backend whether a pod's images may run.
 
 use api::{ApiError, meta};
+use apiserver_model::object::items;
 use serde_json::{Value, json};
 
-use super::items;
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 

@@ -5,32 +5,25 @@ use k8s_openapi::api::core::v1::{LimitRange, Pod};
 use registry::limits;
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
-/// Enforces the limits of LimitRanges. The mutating phase is [`apply_defaults`].
-pub struct LimitRanger;
-
-impl Plugin for LimitRanger {
-    const NAME: Option<PluginName> = Some(PluginName::LimitRanger);
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        let claims =
-            a.kind.is("", "persistentvolumeclaims") && a.subresource.is_empty() && a.operation != Operation::Delete;
-        if !(claims || is_pod(a)) || a.old.is_some_and(meta::is_deleting) {
-            return Ok(());
-        }
-        for range in ranges(a, object).await? {
-            let checked = if claims {
-                limits::check_claim(&range, &codec::from_value(object).map_err(ApiError::internal)?)
-            } else {
-                limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
-            };
-            checked.map_err(|why| a.refuse(meta::name(object), &why))?;
-        }
-        Ok(())
+/// Enforces the limits. The mutating phase is [`apply_defaults`].
+pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    let claims =
+        a.kind.is("", "persistentvolumeclaims") && a.subresource.is_empty() && a.operation != Operation::Delete;
+    if !(claims || is_pod(a)) || a.old.is_some_and(meta::is_deleting) {
+        return Ok(());
     }
+    for range in ranges(a, object).await? {
+        let checked = if claims {
+            limits::check_claim(&range, &codec::from_value(object).map_err(ApiError::internal)?)
+        } else {
+            limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
+        };
+        checked.map_err(|why| a.refuse(meta::name(object), &why))?;
+    }
+    Ok(())
 }
 
 /// Sets the requests and limits that containers omit. Returns whether the pod changed.

@@ -1,4 +1,8 @@
 //! The built-in plugins. The `chain` module lists the order in which they run.
+//!
+//! A plugin's `admit` function mutates or rejects an object before validation. It runs again if a webhook or policy
+//! changes the object, so it must be idempotent. Its `validate` function accepts or rejects the final object. For a
+//! deletion, that is the stored object.
 
 pub(crate) mod admin_access;
 pub(crate) mod always_pull_images;
@@ -15,7 +19,7 @@ pub(crate) mod event_rate_limit;
 pub(crate) mod extended_resource_toleration;
 pub(crate) mod image_policy;
 pub(crate) mod limit_ranger;
-mod mountable_secrets;
+pub(crate) mod mountable_secrets;
 pub(crate) mod namespace_exists;
 pub(crate) mod namespace_lifecycle;
 mod node_certificate;
@@ -36,13 +40,6 @@ pub(crate) mod storage_protection;
 pub(crate) mod taint_nodes;
 pub(crate) mod toleration_restriction;
 pub(crate) mod topology_labels;
-
-use serde_json::Value;
-
-/// Iterates over a JSON array. A missing array has no items.
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
 
 /// Returns the response that upstream sends when a plugin's error has no status code.
 fn plain_error(message: String) -> api::ApiError {

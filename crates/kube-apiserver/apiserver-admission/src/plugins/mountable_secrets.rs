@@ -1,18 +1,19 @@
 //! The validating phase of the ServiceAccount plugin. A mirror pod may have no ServiceAccount or Secrets, and a
 //! ServiceAccount can restrict its pods to the Secrets that it lists.
 
+use apiserver_model::object::items;
 use std::collections::HashSet;
 
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::{items, node_restriction, service_account};
+use super::{node_restriction, service_account};
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
 
-pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let is_new = a.is(Operation::Create, "pods");
     if !is_new && a.subresource != "ephemeralcontainers" {
         return Ok(());

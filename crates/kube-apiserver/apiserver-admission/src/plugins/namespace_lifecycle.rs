@@ -6,29 +6,17 @@ use apiserver_storage::cache::Entry;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const PROTECTED: &[&str] = &["default", "kube-system", "kube-public"];
 
-/// Rejects new objects in missing or terminating namespaces, and protects the system namespaces.
-pub struct NamespaceLifecycle;
-
-impl Plugin for NamespaceLifecycle {
-    const NAME: Option<PluginName> = Some(PluginName::NamespaceLifecycle);
-
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        open_at(a, object).await.map(drop)
+pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    let name = meta::name(object);
+    if a.is(Operation::Delete, "namespaces") && PROTECTED.contains(&name) {
+        return Err(a.refuse(name, "this namespace may not be deleted"));
     }
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        let name = meta::name(object);
-        if a.is(Operation::Delete, "namespaces") && PROTECTED.contains(&name) {
-            return Err(a.refuse(name, "this namespace may not be deleted"));
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Returns the revision at which the namespace of a new object is active, or `None` if the object needs no namespace.

@@ -5,11 +5,12 @@
 
 use api::{ApiError, meta};
 use apiserver_model::authz;
+use apiserver_model::object::{items, text};
 use features::Version;
 use serde_json::Value;
 
 use super::certificates::GROUP;
-use super::{items, plain_error};
+use super::plain_error;
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 
@@ -33,13 +34,13 @@ pub async fn check(a: &Attributes<'_>, request: &Value, node: &str) -> Result<()
     let subject = format!("PodCertificateRequest for pod {key:?}");
 
     let (given, actual) = (field("nodeUID"), cached(a, "minions", "node", node).await?);
-    if given != uid(&actual) {
-        let why = format!("names node UID {given:?}, inconsistent with the running node ({:?})", uid(&actual));
+    if given != meta::uid(&actual) {
+        let why = format!("names node UID {given:?}, inconsistent with the running node ({:?})", meta::uid(&actual));
         return Err(plain_error(format!("{subject} {why}")));
     }
 
     let (given, pod) = (field("podUID"), cached(a, "pods", "pod", &key).await?);
-    if given != uid(&pod) {
+    if given != meta::uid(&pod) {
         // Unlike upstream's, this message omits the actual UID, because the pod may be another node's.
         return Err(plain_error(format!("{subject} contains pod UID ({given:?}) which differs from running pod")));
     }
@@ -58,10 +59,10 @@ pub async fn check(a: &Attributes<'_>, request: &Value, node: &str) -> Result<()
     }
     let given = field("serviceAccountUID");
     let actual = cached(a, "serviceaccounts", "service account", &format!("{namespace}/{account}")).await?;
-    if given != uid(&actual) {
+    if given != meta::uid(&actual) {
         return Err(plain_error(format!(
             "{subject} names service account UID {given:?}, which differs from the running service account ({:?})",
-            uid(&actual)
+            meta::uid(&actual)
         )));
     }
 
@@ -87,12 +88,4 @@ async fn cached(a: &Attributes<'_>, storage_path: &str, noun: &str, key: &str) -
     let missing =
         || plain_error(format!("while retrieving {noun} {key:?} named in the PodCertificateRequest: not found"));
     cache.get(key).map(|entry| entry.value()).ok_or_else(missing)
-}
-
-fn uid(object: &Value) -> &str {
-    text(&object["metadata"]["uid"])
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

@@ -6,9 +6,8 @@ use api::{ApiError, meta};
 use serde_json::Value;
 
 use super::{certificates, node_certificate};
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -28,17 +27,6 @@ const OWN_LABELS: &[&str] = &[
     "topology.kubernetes.io/region",
     "topology.kubernetes.io/zone",
 ];
-
-/// Limits a kubelet to the objects of its own node.
-pub struct NodeRestriction;
-
-impl Plugin for NodeRestriction {
-    const NAME: Option<PluginName> = Some(PluginName::NodeRestriction);
-
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        check(a, object).await
-    }
-}
 
 pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let user = a.writer.user;

@@ -3,11 +3,11 @@
 
 use api::{ApiError, meta};
 use apiserver_model::authz;
+use apiserver_model::object::{items, text};
 use apiserver_storage::listers::Listers;
 use serde_json::Value;
 use skim::{Fields, Skim};
 
-use super::items;
 use crate::plugin::Attributes;
 
 /// The verb with which a role allows further audiences, which it names as resources.
@@ -97,8 +97,4 @@ fn driver(listers: &dyn Listers, pod: &Value, volume: &Value) -> Result<Value, S
         "" => Ok(Value::Null),
         name => cached("csidrivers", "csidriver.storage.k8s.io", name),
     }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

@@ -1,6 +1,7 @@
 //! OwnerReferencesPermissionEnforcement: keeps users from deleting objects, or blocking their deletion, by way of the
 //! garbage collector.
 
+use apiserver_model::object::items;
 use std::collections::HashSet;
 
 use api::{ApiError, meta};
@@ -8,7 +9,6 @@ use apiserver_model::authz;
 use schema::Gvk;
 use serde_json::Value;
 
-use super::items;
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 

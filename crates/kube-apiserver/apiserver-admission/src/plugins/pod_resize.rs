@@ -8,30 +8,22 @@ use registry::amounts::Amounts;
 use registry::pod_amounts::{self, Count};
 use serde_json::Value;
 
-use crate::config::PluginName;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
-/// Rejects resizes that the pod's node cannot perform.
-pub struct PodResizeValidator;
-
-impl Plugin for PodResizeValidator {
-    const NAME: Option<PluginName> = Some(PluginName::PodResizeValidator);
-
-    async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-        if a.resized(pod).is_none() {
-            return Ok(());
-        }
-        let Some(node) = a.node_of(pod).await? else { return Ok(()) };
-        let typed = codec::from_value::<Pod>(pod).map_err(ApiError::internal)?;
-        let (reason, why) = match (other_system(&node), shortage(&typed, &node)) {
-            (Some(why), _) => ("UnsupportedPlatform", why),
-            (_, Some(why)) => ("NodeCapacity", why),
-            _ => return Ok(()),
-        };
-        // Autoscalers read the cause.
-        let cause = StatusCause { reason: Some(reason.to_owned()), ..StatusCause::default() };
-        Err(a.refuse(meta::name(pod), &why).with_causes(vec![cause]))
+pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+    if a.resized(pod).is_none() {
+        return Ok(());
     }
+    let Some(node) = a.node_of(pod).await? else { return Ok(()) };
+    let typed = codec::from_value::<Pod>(pod).map_err(ApiError::internal)?;
+    let (reason, why) = match (other_system(&node), shortage(&typed, &node)) {
+        (Some(why), _) => ("UnsupportedPlatform", why),
+        (_, Some(why)) => ("NodeCapacity", why),
+        _ => return Ok(()),
+    };
+    // Autoscalers read the cause.
+    let cause = StatusCause { reason: Some(reason.to_owned()), ..StatusCause::default() };
+    Err(a.refuse(meta::name(pod), &why).with_causes(vec![cause]))
 }
 
 fn other_system(node: &Node) -> Option<String> {

@@ -9,9 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use registry::pod_security::{self, Level, PREFIX, Policy, Standard};
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 /// The workload resources, each with the pointer to its pod template.
 pub(super) const TEMPLATES: [(&str, &str, &str); 8] = [
@@ -25,31 +24,24 @@ pub(super) const TEMPLATES: [(&str, &str, &str); 8] = [
     ("batch", "cronjobs", "/spec/jobTemplate/spec/template"),
 ];
 
-/// Enforces the Pod Security Standards.
-pub struct PodSecurity;
-
-impl Plugin for PodSecurity {
-    const NAME: Option<PluginName> = Some(PluginName::PodSecurity);
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        if a.operation == Operation::Delete {
-            return Ok(());
-        }
-        if a.kind.is("", "namespaces") && a.subresource.is_empty() {
-            return check_namespace(a, object);
-        }
-        if a.kind.is("", "pods") {
-            // Other updates are not evaluated, so the plugin's metrics do not count them.
-            return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
-        }
-        let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
-        if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
-            && let Some(policy) = policy(a, object, template)
-        {
-            advise(a, policy, &mut LazyPod::new(template))?;
-        }
-        Ok(())
+pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    if a.operation == Operation::Delete {
+        return Ok(());
     }
+    if a.kind.is("", "namespaces") && a.subresource.is_empty() {
+        return check_namespace(a, object);
+    }
+    if a.kind.is("", "pods") {
+        // Other updates are not evaluated, so the plugin's metrics do not count them.
+        return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
+    }
+    let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
+    if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
+        && let Some(policy) = policy(a, object, template)
+    {
+        advise(a, policy, &mut LazyPod::new(template))?;
+    }
+    Ok(())
 }
 
 /// Returns the policy of the object's namespace, or `None` if the pod is exempt.

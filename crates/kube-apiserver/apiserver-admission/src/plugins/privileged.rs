@@ -1,37 +1,23 @@
 //! Rejects privileged containers unless `--allow-privileged` is set.
 
 use api::field::{Error, Path};
-use api::{ApiError, ErrorList, meta};
+use api::{ApiError, ErrorList};
+use apiserver_model::object::items;
 use serde_json::Value;
 
-use super::items;
 use super::pod_security::TEMPLATES;
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
-/// Enforces `--allow-privileged`.
-pub struct Privileged;
-
-impl Plugin for Privileged {
-    const NAME: Option<PluginName> = None;
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        if matches!(a.subresource, "binding" | "status") || a.allow_privileged || a.operation == Operation::Delete {
-            return Ok(());
-        }
-        let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural));
-        let at = if a.kind.is("", "pods") { Some("") } else { template.map(|(_, _, at)| *at) };
-        let errors = at.map(|at| found(object, &format!("{at}/spec"))).unwrap_or_default();
-        let row = &a.kind.row;
-        if errors.is_empty() {
-            Ok(())
-        } else {
-            Err(ApiError::invalid(&row.group, &row.kind, meta::name(object), &errors))
-        }
+pub fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    if matches!(a.subresource, "binding" | "status") || a.allow_privileged || a.operation == Operation::Delete {
+        return Ok(());
     }
+    let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural));
+    let at = if a.kind.is("", "pods") { Some("") } else { template.map(|(_, _, at)| *at) };
+    a.require_valid(object, &at.map(|at| found(object, &format!("{at}/spec"))).unwrap_or_default())
 }
 
 fn found(object: &Value, at: &str) -> ErrorList {

@@ -5,28 +5,20 @@ use registry::amounts::{Amounts, ResourceList};
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
-/// Applies the overhead and scheduling constraints of a pod's RuntimeClass.
-pub struct RuntimeClass;
-
-impl Plugin for RuntimeClass {
-    const NAME: Option<PluginName> = Some(PluginName::RuntimeClass);
-
-    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
-        if !a.is(Operation::Create, "pods") || !pod.get("spec").is_some_and(Value::is_object) {
-            return Ok(());
-        }
-        let name = pod.pointer("/spec/runtimeClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
-        let class = if name.is_empty() { None } else { Some(named(a, pod, &name).await?) };
-        let applied = match &class {
-            Some(class) => apply(class, &mut pod["spec"]),
-            None => overhead(&Value::Null, &mut pod["spec"]),
-        };
-        applied.map_err(|why| a.refuse(meta::name_or_prefix(pod), &why))
+pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+    if !a.is(Operation::Create, "pods") || !pod.get("spec").is_some_and(Value::is_object) {
+        return Ok(());
     }
+    let name = pod.pointer("/spec/runtimeClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let class = if name.is_empty() { None } else { Some(named(a, pod, &name).await?) };
+    let applied = match &class {
+        Some(class) => apply(class, &mut pod["spec"]),
+        None => overhead(&Value::Null, &mut pod["spec"]),
+    };
+    applied.map_err(|why| a.refuse(meta::name_or_prefix(pod), &why))
 }
 
 async fn named(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {

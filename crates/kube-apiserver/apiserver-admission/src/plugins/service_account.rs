@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use api::{ApiError, meta, names};
+use apiserver_model::object::{items, push};
 use apiserver_storage::cache::Entry;
 use serde_json::{Value, json};
 
-use super::{items, mountable_secrets};
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const DEFAULT: &str = "default";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -20,38 +19,27 @@ const TOKEN_SECONDS: i64 = 3607;
 /// How long to wait for the controller to create the default ServiceAccount of a new namespace.
 const DEFAULT_WAIT: Duration = Duration::from_secs(2);
 
-/// Sets a pod's ServiceAccount, mounts its token and enforces its mountable Secrets.
-pub struct ServiceAccount;
-
-impl Plugin for ServiceAccount {
-    const NAME: Option<PluginName> = Some(PluginName::ServiceAccount);
-
-    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
-        let updates_ephemeral = a.operation == Operation::Update && a.subresource == "ephemeralcontainers";
-        if updates_ephemeral || !a.is(Operation::Create, "pods") || !pod.get("spec").is_some_and(Value::is_object) {
-            return Ok(());
-        }
-        if meta::annotation(pod, MIRROR).is_some() {
-            return Ok(());
-        }
-        let given = pod["spec"].get("serviceAccountName").and_then(Value::as_str).unwrap_or_default();
-        let name = if given.is_empty() { DEFAULT.to_owned() } else { given.to_owned() };
-        let account = find(a, pod, &name).await?;
-        pod["spec"]["serviceAccountName"] = name.as_str().into();
-        pod["spec"]["serviceAccount"] = name.as_str().into();
-        if automounts(pod, &account) {
-            mount(pod, rand::random());
-        }
-        let has_secrets = pod["spec"].get("imagePullSecrets").and_then(Value::as_array).is_some_and(|s| !s.is_empty());
-        if let (false, Some(secrets)) = (has_secrets, account.get("imagePullSecrets").filter(|s| !s.is_null())) {
-            pod["spec"]["imagePullSecrets"] = secrets.clone();
-        }
-        Ok(())
+pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+    let updates_ephemeral = a.operation == Operation::Update && a.subresource == "ephemeralcontainers";
+    if updates_ephemeral || !a.is(Operation::Create, "pods") || !pod.get("spec").is_some_and(Value::is_object) {
+        return Ok(());
     }
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        mountable_secrets::check(a, object)
+    if meta::annotation(pod, MIRROR).is_some() {
+        return Ok(());
     }
+    let given = pod["spec"].get("serviceAccountName").and_then(Value::as_str).unwrap_or_default();
+    let name = if given.is_empty() { DEFAULT.to_owned() } else { given.to_owned() };
+    let account = find(a, pod, &name).await?;
+    pod["spec"]["serviceAccountName"] = name.as_str().into();
+    pod["spec"]["serviceAccount"] = name.as_str().into();
+    if automounts(pod, &account) {
+        mount(pod, rand::random());
+    }
+    let has_secrets = pod["spec"].get("imagePullSecrets").and_then(Value::as_array).is_some_and(|s| !s.is_empty());
+    if let (false, Some(secrets)) = (has_secrets, account.get("imagePullSecrets").filter(|s| !s.is_null())) {
+        pod["spec"]["imagePullSecrets"] = secrets.clone();
+    }
+    Ok(())
 }
 
 async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
@@ -111,13 +99,6 @@ fn mount(pod: &mut Value, seed: u64) {
     }
     if used && existing_volume(pod).is_none() {
         push(&mut pod["spec"]["volumes"], token_volume(&volume));
-    }
-}
-
-fn push(list: &mut Value, item: Value) {
-    match list {
-        Value::Array(items) => items.push(item),
-        absent => *absent = Value::Array(vec![item]),
     }
 }
 

@@ -1,12 +1,12 @@
 //! StorageObjectInUseProtection: adds finalizers that keep PVs, PVCs and VolumeAttributesClasses until their
 //! controllers find them unused.
 
-use api::{ApiError, meta};
+use api::ApiError;
+use apiserver_model::object::add_finalizer;
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const HELD: [(&str, &str, &str); 3] = [
     ("", "persistentvolumeclaims", "kubernetes.io/pvc-protection"),
@@ -14,32 +14,14 @@ const HELD: [(&str, &str, &str); 3] = [
     ("storage.k8s.io", "volumeattributesclasses", "kubernetes.io/vac-protection"),
 ];
 
-/// Adds protection finalizers to storage objects.
-pub struct StorageObjectInUseProtection;
-
-impl Plugin for StorageObjectInUseProtection {
-    const NAME: Option<PluginName> = Some(PluginName::StorageObjectInUseProtection);
-
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        if a.operation != Operation::Create || !a.subresource.is_empty() {
-            return Ok(());
-        }
-        if let Some((_, _, finalizer)) = HELD.iter().find(|(group, plural, _)| a.kind.is(group, plural)) {
-            hold(object, finalizer);
-        }
-        Ok(())
+pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    if a.operation != Operation::Create || !a.subresource.is_empty() {
+        return Ok(());
     }
-}
-
-pub(super) fn hold(object: &mut Value, finalizer: &str) {
-    if meta::finalizers(object).contains(&finalizer) {
-        return;
+    if let Some((_, _, finalizer)) = HELD.iter().find(|(group, plural, _)| a.kind.is(group, plural)) {
+        add_finalizer(object, finalizer);
     }
-    let held = meta::metadata_mut(object).entry("finalizers").or_insert(Value::Null);
-    match held {
-        Value::Array(names) => names.push(finalizer.into()),
-        other => *other = vec![finalizer].into(),
-    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -52,7 +34,7 @@ mod tests {
     fn held_once_beside_others() {
         let check = |given: Value, expected: Value| {
             let mut object = json!({"metadata": {"finalizers": given}});
-            hold(&mut object, "f");
+            add_finalizer(&mut object, "f");
             assert_eq!(object["metadata"]["finalizers"], expected);
         };
         check(Value::Null, json!(["f"]));

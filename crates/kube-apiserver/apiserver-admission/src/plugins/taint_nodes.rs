@@ -1,26 +1,19 @@
 //! TaintNodesByCondition: a node that registers itself is not ready until the node controller has seen it ready.
 
 use api::ApiError;
+use apiserver_model::object::{items, push};
 use serde_json::{Value, json};
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
-/// Taints new nodes as not ready.
-pub struct TaintNodesByCondition;
-
-impl Plugin for TaintNodesByCondition {
-    const NAME: Option<PluginName> = Some(PluginName::TaintNodesByCondition);
-
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        if a.is(Operation::Create, "nodes") {
-            taint(object);
-        }
-        Ok(())
+pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    if a.is(Operation::Create, "nodes") {
+        taint(object);
     }
+    Ok(())
 }
 
 fn taint(node: &mut Value) {
@@ -28,12 +21,8 @@ fn taint(node: &mut Value) {
         node["spec"] = json!({});
     }
     let taints = &mut node["spec"]["taints"];
-    if !taints.is_array() {
-        *taints = json!([]);
-    }
-    let Some(taints) = taints.as_array_mut() else { return };
-    if !taints.iter().any(|t| t["key"] == NOT_READY && t["effect"] == "NoSchedule") {
-        taints.push(json!({"key": NOT_READY, "effect": "NoSchedule"}));
+    if !items(taints).any(|t| t["key"] == NOT_READY && t["effect"] == "NoSchedule") {
+        push(taints, json!({"key": NOT_READY, "effect": "NoSchedule"}));
     }
 }
 

@@ -5,26 +5,18 @@ use api::ApiError;
 use apiserver_storage::listers::Listers;
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
 
-/// Copies the node's zone and region labels to a pod.
-pub struct PodTopologyLabels;
-
-impl Plugin for PodTopologyLabels {
-    const NAME: Option<PluginName> = Some(PluginName::PodTopologyLabels);
-
-    /// Labels a pod that is created with `spec.nodeName` set.
-    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
-        if !a.is(Operation::Create, "pods") {
-            return Ok(());
-        }
-        let node = pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned();
-        if node.is_empty() { Ok(()) } else { label(a.listers, &node, pod).await }
+/// Labels a pod that is created with `spec.nodeName` set.
+pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+    if !a.is(Operation::Create, "pods") {
+        return Ok(());
     }
+    let node = pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned();
+    if node.is_empty() { Ok(()) } else { label(a.listers, &node, pod).await }
 }
 
 /// Labels a Binding, whose labels are copied to its pod.

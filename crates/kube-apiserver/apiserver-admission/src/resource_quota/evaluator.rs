@@ -9,7 +9,6 @@
 //! ```
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::Deref;
 use std::sync::Arc;
 
 use api::{ApiError, meta};
@@ -34,16 +33,6 @@ pub trait QuotaStorage: Listers {
 
     /// Writes a quota if it is still at `revision`.
     fn update_quota<'a>(&'a self, quota: &'a Value, revision: u64) -> BoxFuture<'a, Result<Swapped, ApiError>>;
-}
-
-impl<P: Deref<Target: QuotaStorage> + Send + Sync> QuotaStorage for P {
-    fn get_quota<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Option<Current>, ApiError>> {
-        (**self).get_quota(namespace, name)
-    }
-
-    fn update_quota<'a>(&'a self, quota: &'a Value, revision: u64) -> BoxFuture<'a, Result<Swapped, ApiError>> {
-        (**self).update_quota(quota, revision)
-    }
 }
 
 pub struct QuotaEvaluator(Box<[Shard]>);

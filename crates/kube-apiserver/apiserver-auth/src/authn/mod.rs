@@ -49,17 +49,12 @@ pub struct Authenticator {
     bootstrap: Option<Arc<Caches>>,
     structured: Arc<Reloadable<Structured>>,
     webhook: Option<webhook::Webhook>,
-    /// Whether every request that passes authentication is authorized.
-    allows_all: bool,
+    /// Set with the AlwaysAllow authorizer. Anonymous requests are then rejected, except to the health paths that the
+    /// configuration file lists.
+    pub allows_all: bool,
 }
 
 impl Authenticator {
-    /// With `allows_all`, rejects anonymous requests, except to health paths that the configuration file lists.
-    #[must_use]
-    pub fn with_always_allow(self, allows_all: bool) -> Self {
-        Self { allows_all, ..self }
-    }
-
     fn accepts_anonymous(&self, path: &str) -> bool {
         let config = self.structured.get();
         let is_listed_health = || config.lists_anonymous_paths() && matches!(path, "/healthz" | "/livez" | "/readyz");
@@ -78,7 +73,6 @@ impl Authenticator {
         }
     }
 
-    /// Authenticates a request for `path`.
     pub async fn request(&self, certificate: Certified<'_>, headers: &HeaderMap, path: &str) -> Result<User, ApiError> {
         let user = match (certificate, bearer(headers)) {
             (Certified::User(user), _) => user.clone(),

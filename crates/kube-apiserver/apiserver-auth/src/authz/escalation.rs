@@ -9,7 +9,7 @@ use apiserver_model::user::{MASTERS, User};
 use apiserver_request::request::Writer;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Authorizer, rules};
 
@@ -96,9 +96,7 @@ fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), 
 /// Returns whether the user has all permissions. An aggregation rule needs that, because it can select any present or
 /// future role.
 fn has_all_permissions(authorizer: &Authorizer, user: &User) -> bool {
-    let everything = json!({"rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
-        {"verbs": ["*"], "nonResourceURLs": ["*"]}]});
-    missing(&authorizer.rules_for(user, ""), &rules_of(&everything)).is_empty()
+    missing(&authorizer.rules_for(user, ""), &rules::everything()).is_empty()
 }
 
 /// Returns whether an update changes nothing that grants permissions. Owners and finalizers do not. Labels do, through
@@ -151,6 +149,8 @@ fn words(rule: &PolicyRule) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

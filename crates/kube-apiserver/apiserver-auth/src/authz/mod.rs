@@ -128,13 +128,7 @@ impl Authorizer {
         let rules = |entry: &Entry| match &entry.link {
             Link::Rbac => self.rules_for(user, namespace),
             Link::Abac(policies) => policies.rules(user, namespace),
-            Link::AlwaysAllow => {
-                let (all, rule) = (|| vec!["*".to_owned()], PolicyRule::default);
-                vec![
-                    PolicyRule { verbs: all(), api_groups: Some(all()), resources: Some(all()), ..rule() },
-                    PolicyRule { verbs: all(), non_resource_urls: Some(all()), ..rule() },
-                ]
-            }
+            Link::AlwaysAllow => rules::everything().into(),
             Link::Node | Link::Webhook(_) | Link::AlwaysDeny => Vec::new(),
         };
         self.links.get().0.iter().flat_map(rules).collect()

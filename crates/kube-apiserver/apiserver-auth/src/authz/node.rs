@@ -8,13 +8,14 @@ mod references;
 use std::sync::Arc;
 
 use apiserver_model::authz::Attributes;
+use apiserver_model::object::text;
 use apiserver_storage::cache::{Cache, Caches, Entry};
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use self::indexes::{PodReferences, VolumesByClaim};
-use self::references::{PVCS, text, volume_secrets};
+use self::references::{PVCS, volume_secrets};
 use super::{bootstrap, rules};
 
 const ROLE: &str = "system:node";
@@ -212,7 +213,7 @@ impl Nodes {
         }
         let volumes = self.volumes_by_claim.lock().candidates(&self.volumes, &claims);
         volumes.iter().filter(|volume| volume.mentions(name)).map(|volume| volume.value()).any(|volume| {
-            let mut secrets = volume_secrets(&volume["spec"], text(&volume["spec"]["claimRef"], "namespace"));
+            let mut secrets = volume_secrets(&volume["spec"], text(&volume["spec"]["claimRef"]["namespace"]));
             secrets.any(|secret| secret.0 == namespace && secret.1 == name) && self.is_mounted(node, &volume)
         })
     }
@@ -262,7 +263,7 @@ mod tests {
     fn install(cache: &Cache, objects: &[Value]) {
         let (kind, revision) = (&cache.kind, cache.revision() + 1);
         let entry = |object: &Value| {
-            let key = kind.key(text(&object["metadata"], "namespace"), text(&object["metadata"], "name"));
+            let key = kind.key(text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
             let decoded = Entry::decode(kind, EventType::Added, &key, &object::encode(object), revision);
             Arc::new(decoded.expect("an object").0)
         };

@@ -19,6 +19,15 @@ pub fn allows(rule: &PolicyRule, asked: &Attributes) -> bool {
         && name_matches(some(rule.resource_names.as_ref()), &asked.name)
 }
 
+/// Returns the rules that allow every request.
+pub fn everything() -> [PolicyRule; 2] {
+    let all = || vec![ALL.to_owned()];
+    [
+        PolicyRule { verbs: all(), api_groups: Some(all()), resources: Some(all()), ..PolicyRule::default() },
+        PolicyRule { verbs: all(), non_resource_urls: Some(all()), ..PolicyRule::default() },
+    ]
+}
+
 fn some(list: Option<&Vec<String>>) -> &[String] {
     list.map_or(&[], Vec::as_slice)
 }

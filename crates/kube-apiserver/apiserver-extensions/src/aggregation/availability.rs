@@ -1,6 +1,7 @@
 //! Checks whether the Service of an APIService can be reached, and sets its Available condition.
 
 use api::meta;
+use apiserver_model::object::items;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -90,13 +91,8 @@ pub fn with_condition(object: &Value, finding: &Finding, now: Timestamp) -> Valu
         "lastTransitionTime": since,
     });
     let mut new = object.clone();
-    match new["status"]["conditions"].as_array_mut() {
-        Some(conditions) => {
-            conditions.retain(|condition| condition["type"] != AVAILABLE);
-            conditions.push(told);
-        }
-        None => new["status"]["conditions"] = json!([told]),
-    }
+    let others = items(&object["status"]["conditions"]).filter(|condition| condition["type"] != AVAILABLE);
+    new["status"]["conditions"] = others.cloned().chain([told]).collect();
     new
 }
 

@@ -16,7 +16,6 @@ pub(super) struct ApiServices {
 }
 
 impl ApiServices {
-    /// Replaces the entries.
     pub fn update(&mut self, entries: &[Arc<Entry>]) {
         let before = std::mem::take(self);
         let known = before.objects.into_iter().zip(&before.sources);

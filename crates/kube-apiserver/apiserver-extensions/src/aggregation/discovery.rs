@@ -8,7 +8,6 @@ use super::Versions;
 use super::remote::Remote;
 use crate::crd::age;
 
-/// Returns the discovery path of a group version.
 pub fn path(group: &str, version: &str) -> String {
     if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
 }

@@ -50,7 +50,6 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Provides the dependencies of the APIService controllers.
 pub trait AggregationContext: WriteContext {
-    /// Returns the routing table of aggregated APIs.
     fn aggregated(&self) -> &Aggregated;
 
     /// Returns the client for extension API servers.

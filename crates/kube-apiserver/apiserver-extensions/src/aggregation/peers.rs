@@ -60,7 +60,7 @@ impl PeerProxy {
     pub fn new(ca: &Path, aggregated: &Aggregated, dialer: Dialer, metrics: &Metrics) -> Result<Self, tls::Error> {
         let config = Arc::new(tls::client_config(ca, aggregated.identity.clone())?);
         Ok(metrics.register(|registry| Self {
-            backend: Backend::new(config.clone(), config.clone()).via(dialer),
+            backend: Backend::new(config.clone(), config.clone(), dialer),
             security: Security::Verified(config, SERVER_NAME.try_into().expect("a DNS name")),
             rerouted: plain(
                 registry,

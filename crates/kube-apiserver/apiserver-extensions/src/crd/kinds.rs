@@ -42,11 +42,13 @@ pub enum Unusable {
 }
 
 impl CrdKinds {
+    /// Compiles all schemas at once. Tests compare [`Self::deferred`] with it.
+    #[cfg(test)]
     pub fn new(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
         Self::build(definition, compiled_kind)
     }
 
-    /// Like [`Self::new`], but keeps the schemas compressed until they are used. The rows hold none.
+    /// Builds the kinds, keeping their schemas compressed until they are used. The rows hold none.
     pub(crate) fn deferred(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
         Self::build(definition, deferred_kind)
     }

@@ -19,7 +19,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::Cus
 use apiserver_model::blocking;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_rest::write::crd::{GROUP, PLURAL};
-use apiserver_rest::write::update::{Ownership, Rules, Target};
+use apiserver_rest::write::update::{Rules, Target};
 use apiserver_rest::write::{WriteContext, loopback};
 use apiserver_storage::cache::Handle;
 use daemon::CancellationToken;
@@ -41,11 +41,10 @@ type Identity = (Key, i64, bool);
 
 /// Provides the dependencies of the CRD controller.
 pub trait CrdContext: WriteContext {
-    /// Replaces the catalog of served kinds.
     fn set_catalog(&self, catalog: Arc<Catalog>);
 
     /// Reports that the catalog reflects all CRDs up to this revision of their cache.
-    fn report_served(&self, _revision: u64) {}
+    fn report_served(&self, revision: u64);
 
     /// Returns the token that is cancelled when the server drains.
     fn stop(&self) -> &CancellationToken;
@@ -314,15 +313,8 @@ async fn change(
     rules: Rules,
     mutate: &(dyn Fn(&Value) -> Value + Send + Sync),
 ) -> Result<(), ApiError> {
-    let target = Target {
-        kind: api.kind(GROUP, "v1", PLURAL),
-        namespace: "",
-        name: definition.metadata.name.as_deref().unwrap_or_default(),
-        subresource,
-        rules,
-        conditional: false,
-        owns: Ownership::Changes,
-    };
+    let name = definition.metadata.name.as_deref().unwrap_or_default();
+    let target = Target { subresource, rules, ..Target::new(api.kind(GROUP, "v1", PLURAL), "", name) };
     let is_meant = |old: &Value| api::meta::uid(old) == definition.metadata.uid.as_deref().unwrap_or_default();
     let mutate = |old: &Value| Ok(if is_meant(old) { mutate(old) } else { old.clone() });
     match loopback::update_abridged(api, &target, &mutate).await {

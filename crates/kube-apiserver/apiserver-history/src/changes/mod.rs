@@ -28,7 +28,6 @@ const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// The verbs and subresources that make a resource visible. `list` is needed because the timeline reveals names.
 const PERMISSIONS: [(&str, &str); 3] = [("get", "history"), ("list", ""), ("get", "")];
 
-/// Returns whether a request is for the timeline.
 pub fn is_timeline(info: &RequestInfo) -> bool {
     info.resource == "timeline" && info.group == "history.coxswain.io" && info.version == "v1" && info.name.is_empty()
 }

@@ -18,7 +18,6 @@ use crate::blocking::run_blocking;
 
 #[derive(Clone, Debug)]
 pub struct Document {
-    /// The encoded document.
     pub bytes: Bytes,
     pub hash: String,
 }
@@ -30,7 +29,6 @@ impl Document {
         Self { bytes: bytes.into_boxed_slice().into(), hash }
     }
 
-    /// Encodes a value as a JSON document.
     pub fn json(value: &Value) -> Self {
         Self::new(serde_json::to_vec(value).expect("a JSON value encodes"))
     }

@@ -128,7 +128,7 @@ impl Kind {
     ) -> Self {
         let turn = || if converter.is_some() { VersionConversion::Webhook } else { VersionConversion::Renamed };
         Self {
-            storage_path: storage_path_of_custom(&row.group, &row.plural),
+            storage_path: format!("{}/{}", row.group, row.plural),
             resets: ResetFields::of(&row),
             strategy: Strategy::Custom(CustomStrategy::new(&row, custom.clone())),
             row: Arc::new(row),
@@ -202,7 +202,6 @@ impl Kind {
         matches!(&self.strategy, Strategy::Custom(rules) if rules.is_terminating())
     }
 
-    /// Returns the kind in its storage version.
     pub fn storage_kind(&self) -> &Kind {
         self.kept.as_ref().map_or(self, |(kept, _)| kept)
     }
@@ -273,11 +272,6 @@ fn storage_path(group: &str, plural: &str) -> String {
         ("apiextensions.k8s.io" | "apiregistration.k8s.io", _) => format!("{group}/{plural}"),
         _ => plural.to_owned(),
     }
-}
-
-/// Custom resources are stored under their group.
-fn storage_path_of_custom(group: &str, plural: &str) -> String {
-    format!("{group}/{plural}")
 }
 
 /// An immutable set of all kinds. Adding or removing a kind makes a new catalog.
@@ -367,6 +361,12 @@ impl Catalog {
 
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Kind>> {
         self.by_plural.get(plural)?.iter().find(|kind| kind.row.group == group && kind.row.version == version)
+    }
+
+    /// Finds a kind by the `apiVersion` and `kind` of its objects.
+    pub fn by_type(&self, api_version: &str, kind: &str) -> Option<&Arc<Kind>> {
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        self.find(group, version, &self.table.by_kind(group, version, kind)?.plural)
     }
 
     /// Every kind that is kept in the store.

@@ -19,7 +19,6 @@ impl PackedSchema {
         Self(Dense::new(&serde_json::to_vec(schema).expect("a schema has only string keys")).into())
     }
 
-    /// Returns the schema.
     pub fn unpack(&self) -> JSONSchemaProps {
         self.decode()
     }

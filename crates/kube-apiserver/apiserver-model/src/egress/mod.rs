@@ -68,7 +68,6 @@ impl Egress {
 pub struct Dialer(Option<Arc<Proxy>>);
 
 impl Dialer {
-    /// Returns whether no proxy is used.
     pub fn is_direct(&self) -> bool {
         self.0.is_none()
     }

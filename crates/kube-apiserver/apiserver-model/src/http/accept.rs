@@ -10,8 +10,8 @@ use super::query::Query;
 pub const META_V1: &str = "meta.k8s.io/v1";
 pub const META_V1_BETA1: &str = "meta.k8s.io/v1beta1";
 
-/// The media types that this server can produce.
-const MEDIA_TYPES: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA_TYPE];
+/// The media types that this server accepts and produces.
+pub(super) const MEDIA_TYPES: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA_TYPE];
 const STREAM_TYPES: &[&str] = &["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

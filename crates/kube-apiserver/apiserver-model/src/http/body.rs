@@ -9,8 +9,7 @@ use http::{HeaderMap, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-/// The media types that are accepted in requests.
-const MEDIA_TYPES: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA_TYPE];
+use super::accept::{Encoding, MEDIA_TYPES};
 
 /// Upstream's bound: twice the largest etcd request.
 pub const MAX_BODY: usize = 3 << 20;
@@ -53,13 +52,6 @@ pub async fn discard(mut body: Incoming) {
         }
     };
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, reading).await;
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
-    Json,
-    Yaml,
-    Protobuf,
 }
 
 /// The media type of the body, without parameters.

@@ -19,7 +19,6 @@ use super::{wire, yaml};
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
-/// The body type of HTTP responses.
 pub type ResponseBody = UnsyncBoxBody<Rope, BoxError>;
 
 pub const JSON: &str = "application/json";

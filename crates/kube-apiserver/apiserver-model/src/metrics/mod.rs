@@ -64,17 +64,13 @@ impl<const N: usize> EncodeLabelSet for Labels<N> {
     }
 }
 
-/// A family of counters with `N` labels.
 pub type Counters<const N: usize> = Labelled<N, Counter>;
 
-/// A family of gauges with `N` labels.
 pub type Gauges<const N: usize> = Labelled<N, Gauge>;
 
-/// A family of histograms with `N` labels.
 pub type Histograms<const N: usize> = Labelled<N, Histogram, Buckets>;
 
 impl<const N: usize, M: Clone, C: MetricConstructor<M>> Labelled<N, M, C> {
-    /// Removes all series.
     pub fn clear(&self) {
         self.series.0.write().clear();
     }
@@ -124,7 +120,6 @@ where
     Labelled { names, series, constructor: M::default }
 }
 
-/// Registers a family of histograms.
 pub fn histograms<const N: usize>(
     registry: &mut Registry,
     name: &str,
@@ -137,7 +132,6 @@ pub fn histograms<const N: usize>(
     Labelled { names, series, constructor: Buckets(buckets) }
 }
 
-/// Formats a boolean as a label value.
 pub fn truth(value: bool) -> Text {
     if value { "true" } else { "false" }.into()
 }

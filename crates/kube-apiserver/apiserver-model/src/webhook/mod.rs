@@ -7,7 +7,6 @@ mod client;
 mod remote;
 mod users;
 
-use std::ops::Deref;
 use std::time::Duration;
 
 use ::client::outbound::clean_url;
@@ -26,7 +25,6 @@ pub use self::users::Users;
 
 /// Provides the connections and Service resolution needed to call a webhook.
 pub trait WebhookTransport: Send + Sync {
-    /// Returns the pool of HTTPS clients.
     fn webhook_clients(&self) -> &Clients;
 
     /// Waits until this server's own writes to Services are visible to `resolve_service`.
@@ -34,20 +32,6 @@ pub trait WebhookTransport: Send + Sync {
 
     /// Picks a ready endpoint of a Service port, or fails if there is none.
     fn resolve_service(&self, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError>;
-}
-
-impl<P: Deref<Target: WebhookTransport> + Send + Sync> WebhookTransport for P {
-    fn webhook_clients(&self) -> &Clients {
-        (**self).webhook_clients()
-    }
-
-    fn sync_services(&self) -> BoxFuture<'_, Result<(), ApiError>> {
-        (**self).sync_services()
-    }
-
-    fn resolve_service(&self, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError> {
-        (**self).resolve_service(namespace, name, port)
-    }
 }
 
 /// A webhook's `clientConfig`.

@@ -8,10 +8,8 @@ use serde_json::Value;
 
 use super::defaults;
 
-/// The API group of flow control.
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 
-/// The resource name of PriorityLevelConfigurations.
 pub const LEVELS: &str = "prioritylevelconfigurations";
 
 /// Returns the spec of `wanted`, keeping the exempt level's administrator-defined shares from `given`.

@@ -36,7 +36,6 @@ pub struct FlowMetrics {
 }
 
 impl FlowMetrics {
-    /// Registers these metrics.
     pub fn register(r: &mut Registry) -> Self {
         let name = |what: &str| format!("apiserver_flowcontrol_{what}");
         let and = |third| [FLOW[0], FLOW[1], third];

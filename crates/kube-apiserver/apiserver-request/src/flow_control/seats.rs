@@ -173,7 +173,6 @@ impl<T: PartialEq> Seats<T> {
         false
     }
 
-    /// Returns the current state of each level.
     pub fn loads(&self) -> Vec<Load> {
         let load = |(name, level): (&String, &Level<T>)| Load {
             name: name.clone(),

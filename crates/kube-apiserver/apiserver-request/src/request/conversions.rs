@@ -16,7 +16,6 @@ use super::Writer;
 /// An apply needs up to four conversions for each version that has managers, plus three.
 const MAX_CONVERSIONS: usize = 32;
 
-/// The conversions of one request.
 #[derive(Default)]
 pub struct Conversions {
     /// Pairs of an object and its converted form.

@@ -2,8 +2,8 @@
 
 pub mod conversions;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use api::ApiError;
@@ -123,8 +123,19 @@ impl Request {
         Ok(body)
     }
 
+    /// Starts auditing the request, unless the policy excludes it. `user` is `None` if authentication failed.
     pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) -> Receipt {
-        let (audit_context, receipt) = auditor.and_then(|auditor| AuditContext::begin(auditor, self, user)).unzip();
+        let head = || RequestHead {
+            info: &self.info,
+            uri: &self.uri,
+            audit_id: &self.audit_id,
+            peer: self.caller.address,
+            forwarded_for: self.header("x-forwarded-for"),
+            real_ip: self.header("x-real-ip"),
+            user_agent: self.header("user-agent"),
+            now: self.now,
+        };
+        let (audit_context, receipt) = auditor.and_then(|auditor| AuditContext::open(auditor, &head(), user)).unzip();
         *self.audit_context.lock() = audit_context.map(Box::new);
         receipt.unwrap_or_default()
     }
@@ -236,23 +247,6 @@ impl Request {
     }
 }
 
-impl AuditContext {
-    /// Starts auditing a request, unless the policy excludes it. `user` is `None` if authentication failed.
-    pub fn begin(auditor: &Arc<Auditor>, request: &Request, user: Option<&User>) -> Option<(Self, Receipt)> {
-        let head = RequestHead {
-            info: &request.info,
-            uri: &request.uri,
-            audit_id: &request.audit_id,
-            peer: request.caller.address,
-            forwarded_for: request.header("x-forwarded-for"),
-            real_ip: request.header("x-real-ip"),
-            user_agent: request.header("user-agent"),
-            now: request.now,
-        };
-        Self::open(auditor, &head, user)
-    }
-}
-
 /// The user, time and dry-run mode of a write.
 #[derive(Clone, Copy)]
 pub struct Writer<'a> {
@@ -266,6 +260,12 @@ pub struct Writer<'a> {
 impl<'a> Writer<'a> {
     pub fn of(request: &'a Request, dry_run: bool) -> Self {
         Self { user: &request.user, now: request.now, dry_run, request: Some(request) }
+    }
+
+    /// A write that the server makes itself.
+    pub fn loopback() -> Self {
+        static USER: LazyLock<User> = LazyLock::new(User::loopback);
+        Self { user: &USER, now: Timestamp::now(), dry_run: false, request: None }
     }
 
     pub fn warn(&self, text: String) {

@@ -44,10 +44,7 @@ pub trait ControlPlaneContext: WriteContext {
     /// Returns the value of `--service-cluster-ip-range`.
     fn service_ranges(&self) -> &[IpNet];
 
-    /// Returns the value of `--endpoint-reconciler-type`.
-    fn endpoint_reconciler(&self) -> EndpointReconciler {
-        EndpointReconciler::Lease
-    }
+    fn endpoint_reconciler(&self) -> EndpointReconciler;
 }
 
 /// Creates the objects that are missing.

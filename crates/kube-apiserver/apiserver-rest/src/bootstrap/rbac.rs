@@ -4,18 +4,16 @@
 use api::{ApiError, meta};
 use apiserver_auth::authz::bootstrap::{self, AUTOUPDATE};
 use apiserver_auth::authz::rules;
-use apiserver_model::catalog::Kind;
+use apiserver_model::object::push;
 use apiserver_model::options::Deletion;
-use apiserver_model::user::User;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects;
 use futures::future::{BoxFuture, FutureExt as _};
-use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::write::update::{self, Ownership, Rules, Target};
+use crate::write::update::{self, Target};
 use crate::write::{WriteContext, create, delete, loopback};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
@@ -72,8 +70,7 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
     let kind = api.kind(GROUP, "v1", plural);
     let wanted = serde_json::to_value(wanted).map_err(ApiError::internal)?;
     let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
-    let user = User::loopback();
-    let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
+    let writer = Writer::loopback();
     let mut current = objects::current(api, kind, &namespace, &name).await?;
     if current.as_ref().is_some_and(|old| is_left_alone(&old.value) || is_left_alone(&wanted)) {
         return Ok(());
@@ -92,12 +89,8 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
             _ => Ok(()),
         };
     }
-    let target = whole(kind, &namespace, &name);
+    let target = Target::new(kind, &namespace, &name);
     update::update(api, &writer, &target, &|old| Ok(reconciled(old, &wanted))).await.map(drop)
-}
-
-fn whole<'a>(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Target<'a> {
-    Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Ownership::Changes }
 }
 
 fn is_left_alone(object: &Value) -> bool {
@@ -146,13 +139,7 @@ fn restore_aggregation(role: &mut Value, wanted: &Value) {
 }
 
 fn append(list: &mut Value, more: Vec<Value>) {
-    if more.is_empty() {
-        return;
-    }
-    match list.as_array_mut() {
-        Some(list) => list.extend(more),
-        None => *list = more.into(),
-    }
+    more.into_iter().for_each(|item| push(list, item));
 }
 
 fn missing_rules(have: &Value, wanted: &Value) -> Vec<Value> {
@@ -168,15 +155,14 @@ async fn aggregate_all(api: &dyn WriteContext) {
     let kind = api.kind(GROUP, "v1", "clusterroles");
     let entries = api.cached("clusterroles").all();
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
-    let user = User::loopback();
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = api::rbac::aggregated_rules(role, &Vec::from_iter(&roles));
         if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
             continue;
         }
         let name = role.metadata.name.clone().unwrap_or_default();
-        let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-        let target = whole(kind, "", &name);
+        let writer = Writer::loopback();
+        let target = Target::new(kind, "", &name);
         let fill = |old: &Value| {
             let mut new = old.clone();
             if role.metadata.resource_version.as_deref() == Some(api::meta::resource_version(old)) {

@@ -110,7 +110,6 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Converts a backend's response to a reply.
 pub fn reply(response: Response<Incoming>) -> Reply {
     let (parts, body) = response.into_parts();
     let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();

@@ -69,7 +69,6 @@ impl LinkRewriter {
         text(header::CONTENT_TYPE).starts_with("text/html") && text(header::CONTENT_ENCODING).is_empty()
     }
 
-    /// Rewrites the links of a page while it is streamed.
     pub fn page<S, E>(self, body: S) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,

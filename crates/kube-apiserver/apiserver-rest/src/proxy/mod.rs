@@ -60,14 +60,8 @@ pub struct Backend {
 }
 
 impl Backend {
-    pub fn new(kubelet: Arc<ClientConfig>, unverified: Arc<ClientConfig>) -> Self {
-        Self { kubelet, unverified, dialer: Dialer::default() }
-    }
-
-    /// Opens all connections with an egress dialer.
-    #[must_use]
-    pub fn via(self, dialer: Dialer) -> Self {
-        Self { dialer, ..self }
+    pub fn new(kubelet: Arc<ClientConfig>, unverified: Arc<ClientConfig>, dialer: Dialer) -> Self {
+        Self { kubelet, unverified, dialer }
     }
 
     /// Sends one request over a connection of its own.

@@ -137,7 +137,7 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
     let user = &call.request.user;
     let mut rules = call.api.authorizer().effective_rules(user, &namespace);
     if user.in_group(user::MASTERS) {
-        rules.extend(everything());
+        rules.extend(apiserver_auth::authz::rules::everything());
     }
     let resource: Vec<Value> = rules.iter().filter(|r| r.resources.is_some()).map(resource_rule).collect();
     let other: Vec<Value> = rules
@@ -156,13 +156,6 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
         review["status"]["evaluationError"] = missing.into();
     }
     created(call, review)
-}
-
-fn everything() -> [PolicyRule; 2] {
-    let all = || vec!["*".to_owned()];
-    let resources =
-        PolicyRule { verbs: all(), api_groups: Some(all()), resources: Some(all()), ..PolicyRule::default() };
-    [resources, PolicyRule { verbs: all(), non_resource_urls: Some(all()), ..PolicyRule::default() }]
 }
 
 fn resource_rule(rule: &PolicyRule) -> Value {

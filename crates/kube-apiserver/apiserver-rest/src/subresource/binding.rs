@@ -7,10 +7,11 @@ use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::reply::Reply;
+use apiserver_model::object::text;
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
 use apiserver_request::request::Writer;
-use apiserver_storage::objects::{self, Storage};
+use apiserver_storage::objects::{self, Objects, Storage};
 use apiserver_storage::store::Written;
 use features::Version;
 use http::StatusCode;
@@ -20,7 +21,7 @@ use super::partial_update::{self, Fields};
 use crate::call::Call;
 use crate::decode;
 use crate::write::managed_fields;
-use crate::write::update::{self, Mutation, Ownership, Rules, Target};
+use crate::write::update::{self, Mutation, Target};
 
 /// All of a pod that [`bound`] reads or changes.
 const FIELDS: Fields = [
@@ -67,15 +68,7 @@ async fn bind(
         check_node_name(binding)?;
     }
     let now = meta::format_time(request.now);
-    let target = Target {
-        kind: pods,
-        namespace: &request.info.namespace,
-        name,
-        subresource: "binding",
-        rules: Rules::Trusted,
-        conditional: false,
-        owns: Ownership::Settled,
-    };
+    let target = Target::trusted(pods, &request.info.namespace, name, "binding");
     let change: Mutation<'_> = &|pod| bound(pods, pod, binding, &now);
     // NodeRestriction is the only plugin that checks the pod update of a binding.
     let is_plain = !options.dry_run && !request.user.in_group("system:nodes");
@@ -93,31 +86,17 @@ async fn bind_cached(api: &dyn Storage, target: &Target<'_>, change: Mutation<'_
     let Some(old) = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name))) else { return Ok(false) };
     let new = partial_update::changed(&old.body, FIELDS, |pod| change(pod).ok());
     let Some(new) = new.filter(|new| new.len() <= objects::MAX_OBJECT) else { return Ok(false) };
-    let key = objects::store_key(api, kind, namespace, name);
-    Ok(matches!(objects::put(api, kind, &key, &new, old.revision.into()).await?, Written::At(_)))
+    let objects = Objects::of(api, kind);
+    Ok(matches!(objects.put(kind, &objects.key(namespace, name), &new, old.revision.into()).await?, Written::At(_)))
 }
 
 fn check_target(binding: &Value) -> Result<(), ApiError> {
-    let target = &binding["target"];
-    let kind = target["kind"].as_str().unwrap_or_default();
-    if !matches!(kind, "" | "Node") {
-        return Err(ApiError::new(
-            422,
-            "Invalid",
-            format!(
-                "Binding \"{}\" is invalid: target.kind: Unsupported value: {kind:?}: supported values: \"Node\", \"\"",
-                meta::name(binding)
-            ),
-        ));
-    }
-    if target["name"].as_str().unwrap_or_default().is_empty() {
-        return Err(ApiError::new(
-            422,
-            "Invalid",
-            format!("Binding \"{}\" is invalid: target.name: Required value", meta::name(binding)),
-        ));
-    }
-    Ok(())
+    let why = match text(&binding["target"]["kind"]) {
+        "" | "Node" if text(&binding["target"]["name"]).is_empty() => "target.name: Required value".to_owned(),
+        "" | "Node" => return Ok(()),
+        kind => format!("target.kind: Unsupported value: {kind:?}: supported values: \"Node\", \"\""),
+    };
+    Err(ApiError::new(422, "Invalid", format!("Binding \"{}\" is invalid: {why}", meta::name(binding))))
 }
 
 fn check_node_name(binding: &Value) -> Result<(), ApiError> {

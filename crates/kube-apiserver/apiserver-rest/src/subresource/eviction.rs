@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::decode;
 use crate::verbs::corrupt_objects::UNSAFE_OPTION;
-use crate::write::update::{self, Ownership, Rules, Target};
+use crate::write::update::{self, Target};
 use crate::write::{delete, managed_fields};
 
 /// The Retry-After while a budget is still being computed. A real denial has none, because client-go would then retry
@@ -93,15 +93,7 @@ fn is_ready(pod: &Value) -> bool {
 /// Sets the DisruptionTarget condition, so that a Job can avoid counting the eviction as a failure.
 async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_ready: bool) -> Result<bool, ApiError> {
     let Call { api, kind, request } = *call;
-    let target = Target {
-        kind,
-        namespace: &request.info.namespace,
-        name: &request.info.name,
-        subresource: "status",
-        rules: Rules::Trusted,
-        conditional: false,
-        owns: Ownership::Settled,
-    };
+    let target = Target::trusted(kind, &request.info.namespace, &request.info.name, "status");
     let now = meta::format_time(request.now);
     let holds = |pod: &Value| was_ready || !is_ready(pod);
     let mark = |old: &Value| {
@@ -109,7 +101,7 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_rea
         Ok(if holds(old) { marked(old, &now) } else { old.clone() })
     };
     let written = update::update(api, writer, &target, &mark).await?;
-    Ok(holds(&serde_json::from_slice(&written.bytes).map_err(ApiError::internal)?))
+    Ok(holds(&serde_json::from_slice(&written).map_err(ApiError::internal)?))
 }
 
 fn marked(pod: &Value, now: &str) -> Value {
@@ -162,16 +154,7 @@ async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -
         return Ok(());
     }
     let kind = api.kind("policy", "v1", "poddisruptionbudgets");
-    let (namespace, name) = (meta::namespace(budget), meta::name(budget));
-    let target = Target {
-        kind,
-        namespace,
-        name,
-        subresource: "status",
-        rules: Rules::Trusted,
-        conditional: false,
-        owns: Ownership::Settled,
-    };
+    let target = Target::trusted(kind, meta::namespace(budget), meta::name(budget), "status");
     let now = meta::format_time(request.now);
     let spend = |old: &Value| {
         spent(old, meta::name(pod), &now).map_err(|error| with_backlog_cause(kind.features.version(), error, old))
@@ -191,12 +174,7 @@ fn with_backlog_cause(version: Version, error: ApiError, budget: &Value) -> ApiE
 fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
     let status = &budget["status"];
     if status["observedGeneration"].as_i64().unwrap_or(0) < meta::generation(budget) {
-        return Err(too_many(
-            "Cannot evict pod as it would violate the pod's disruption budget.",
-            budget,
-            "is still being processed by the server.",
-        )
-        .with_retry_after(RETRY_SECONDS));
+        return Err(too_many(budget, "is still being processed by the server.").with_retry_after(RETRY_SECONDS));
     }
     let allowed = status["disruptionsAllowed"].as_i64().unwrap_or(0);
     let disrupted = status["disruptedPods"].as_object().map_or(0, serde_json::Map::len);
@@ -207,7 +185,7 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
     }
     if allowed <= 0 {
         let why = obstacle(status);
-        return Err(too_many("Cannot evict pod as it would violate the pod's disruption budget.", budget, &why));
+        return Err(too_many(budget, &why));
     }
     let mut new = budget.clone();
     new["status"]["disruptionsAllowed"] = (allowed - 1).into();
@@ -242,7 +220,8 @@ fn cause(budget: &Value, why: &str) -> StatusCause {
     }
 }
 
-fn too_many(message: &str, budget: &Value, why: &str) -> ApiError {
+fn too_many(budget: &Value, why: &str) -> ApiError {
+    let message = "Cannot evict pod as it would violate the pod's disruption budget.";
     ApiError::new(429, "TooManyRequests", message).with_causes(vec![cause(budget, why)])
 }
 

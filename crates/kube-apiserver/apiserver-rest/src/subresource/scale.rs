@@ -10,11 +10,13 @@ use apiserver_model::{object, validation};
 use apiserver_request::request::Writer;
 use apiserver_storage::{conversion, objects};
 use http::StatusCode;
+use registry::Draft;
 use schema::FieldValidation;
 use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::verbs::patch;
+use crate::write::deps::WriteDeps;
 use crate::write::managed_fields;
 use crate::write::update::{self, Ownership, Rules, Target};
 use crate::{decode, response};
@@ -35,36 +37,30 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         }
         return reply(call, &object);
     }
-    let row = scale_row(call)?;
-    let target = |conditional: bool, owns: Ownership| Target {
-        kind,
-        namespace: &info.namespace,
-        name: &info.name,
-        subresource: &info.subresource,
-        rules: Rules::Main,
-        conditional,
-        owns,
-    };
+    let row = scale_row(call);
+    let target = |conditional, owns| Target { conditional, owns, ..Target::of(kind, info, Rules::Main) };
+    let deps = &WriteDeps::of(api, kind);
     let updated = if info.verb == "update" {
         let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
         let scale = decode::object(request, ObjectSchema::builtin(&row), options.field_validation).await?;
         update::check_name(&scale, &info.name)?;
         let target = target(object::names_version(&scale), Ownership::Changes);
         let writer = Writer::of(request, options.dry_run);
-        update::update_served(api, &writer, &target, &|old| apply(&kind.row, old, &scale)).await?
+        update::update_drafted(deps, &writer, &target, None, &|old| apply(&kind.row, old, &scale).map(Draft::from))
+            .await?
     } else {
         let patch = patch::read(call).await?;
         let options = patch.options(&request.query)?;
         let target = target(patch.names_version(), patch.owns());
         let writer = Writer::of(request, options.dry_run);
-        update::update_served(api, &writer, &target, &|old| {
+        update::update_drafted(deps, &writer, &target, None, &|old| {
             if let Some(config) = patch.config() {
                 let said = of_parent(call, &row, config)?;
                 // The apply is made to the parent, so, unlike upstream, a conflict names the parent's field.
                 let new = managed_fields::applied(kind, &writer, "scale", Some(old), &said, options.force)?;
                 // If the last manager has given up the field, it becomes zero rather than absent.
                 let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
-                return apply(&kind.row, &new, &scale);
+                return apply(&kind.row, &new, &scale).map(Draft::from);
             }
             let mut scale = patch.checked(
                 request,
@@ -74,30 +70,23 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
             )?;
             update::check_name(&scale, &info.name)?;
             validation::settle_namespace(kind, &mut scale, &info.namespace)?;
-            apply(&kind.row, old, &scale)
+            apply(&kind.row, old, &scale).map(Draft::from)
         })
         .await?
     };
-    reply(call, &serde_json::from_slice(&updated.bytes).map_err(ApiError::internal)?)
+    reply(call, &serde_json::from_slice(&updated).map_err(ApiError::internal)?)
 }
 
 /// Returns a row for the Scale kind, which has none in the table.
-fn scale_row(call: &Call<'_>) -> Result<Resource, ApiError> {
+fn scale_row(call: &Call<'_>) -> Resource {
     let row = &call.kind.row;
     let (group, version, kind) = api::table::Sub::Scale.kind(row);
-    Ok(Resource {
-        group,
-        version,
-        kind,
-        printer: Some(api::printers::autoscaling::scale(row.custom.is_some())),
-        selectable: Vec::new(),
-        custom: None,
-        ..(**row).clone()
-    })
+    let printer = Some(api::printers::autoscaling::scale(row.custom.is_some()));
+    Resource { group, version, kind, printer, selectable: Vec::new(), custom: None, ..(**row).clone() }
 }
 
 fn reply(call: &Call<'_>, object: &Value) -> Result<Reply, ApiError> {
-    let row = scale_row(call)?;
+    let row = scale_row(call);
     Ok(Reply::json(StatusCode::OK, &response::shaped(&row, call.request, to_scale(&call.kind.row, object))?))
 }
 

@@ -85,15 +85,7 @@ fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
 pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
-    let target = |conditional: bool, owns: Ownership| Target {
-        kind,
-        namespace: &info.namespace,
-        name: &info.name,
-        subresource: &info.subresource,
-        rules: Rules::Trusted,
-        conditional,
-        owns,
-    };
+    let target = |conditional, owns| Target { conditional, owns, ..Target::of(kind, info, Rules::Trusted) };
     let defaulted = |mut new: Value| -> Result<Value, ApiError> {
         kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
         Ok(new)
@@ -114,7 +106,7 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         let options = patch.options(&request.query)?;
         let writer = Writer::of(request, options.dry_run);
         update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), part, &|old| {
-            let new = defaulted(patch::patched(call, &patch, old, &options)?)?;
+            let new = defaulted(patch::patched(kind, request, &patch, old, &options)?)?;
             let mut folded = (part.fold)(old, &new);
             if patch.owns() == Ownership::Settled {
                 folded["metadata"]["managedFields"] = new["metadata"]["managedFields"].clone();
@@ -123,7 +115,7 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         })
         .await?
     };
-    response::object(call, StatusCode::OK, updated.bytes)
+    response::object(call, StatusCode::OK, updated)
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         Some(revision) => api.caches().reach(revision).await?,
         None => _ = api.caches().fresh().await?,
     }
-    admission::token(api, kind, &writer, &info.namespace, &info.name, &token).await?;
+    admission::token(api, kind, &writer, info, &token)?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
     validate(seconds)?;
     let account = api

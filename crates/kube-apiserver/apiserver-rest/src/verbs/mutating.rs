@@ -4,12 +4,13 @@ use std::sync::OnceLock;
 
 use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
-use apiserver_model::http::body::Encoding;
+use apiserver_model::http::accept::Encoding;
 use apiserver_model::http::reply::Reply;
 use apiserver_model::object::names_version;
 use apiserver_model::options::{Deletion, WriteOptions};
 use apiserver_model::validation;
 use apiserver_request::request::{Request, Writer};
+use apiserver_storage::cache::Snapshot;
 use apiserver_storage::{conversion, objects};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -22,7 +23,7 @@ use super::{corrupt_objects, read};
 use crate::call::Call;
 use crate::write::abridged::Abridged;
 use crate::write::deps::WriteDeps;
-use crate::write::update::{Ownership, Rules, Target, check_name, check_uid, update_drafted};
+use crate::write::update::{Rules, Target, check_name, check_uid, update_drafted};
 use crate::write::{create, defaulted, delete};
 use crate::{decode, response};
 
@@ -81,15 +82,8 @@ pub(super) async fn put(
     if let Some(abridged) = &abridged {
         object.edit(Changed::Spec)["spec"] = abridged.decoded_spec().clone();
     }
-    let target = Target {
-        kind,
-        namespace: &info.namespace,
-        name: &info.name,
-        subresource: &info.subresource,
-        rules: if status { Rules::Status } else { Rules::Main },
-        conditional: names_version(&object),
-        owns: Ownership::Changes,
-    };
+    let rules = if status { Rules::Status } else { Rules::Main };
+    let target = Target { conditional: names_version(&object), ..Target::of(kind, info, rules) };
     // Each attempt consumes the object. Retries are rare, so they decode the body again.
     let first = Mutex::new(Some(object));
     let next = || match first.lock().take() {
@@ -101,7 +95,7 @@ pub(super) async fn put(
     loop {
         match update_drafted(deps, &writer, &target, abridged.take(), &|_| next()).await {
             Err(error) if error.code() == 404 && may_make => {}
-            updated => return Ok((StatusCode::OK, updated?.bytes)),
+            updated => return Ok((StatusCode::OK, updated?)),
         }
         match Box::pin(make(deps, kind, request, &writer, next()?.into_tree())).await {
             // Another client has just created the object, so replace it.
@@ -177,22 +171,23 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
         return Err(corrupt_objects::not_for_collections());
     }
     let writer = Writer::of(request, options.dry_run);
-    let (mut page, failure) = (read::page(call).await?, OnceLock::new());
+    let (mut page, failure) = (read::snapshot(call).await?, OnceLock::new());
+    let mut items = std::mem::take(&mut page.items).into_vec();
     if kind.is("scheduling.k8s.io", "priorityclasses") {
         // Only the built-in classes can have this prefix. They cannot be deleted, but must not protect the others.
-        for kept in page.items.extract_if(.., |class| class.name().starts_with("system-")) {
+        for kept in items.extract_if(.., |class| class.name().starts_with("system-")) {
             request.warn(format!("system priority class {:?} was not deleted", kept.name()));
         }
     }
     let delete = async |at: usize| {
-        let entry = &page.items[at];
+        let entry = &items[at];
         let deleted = delete::one(api, kind.storage_kind(), &writer, entry.namespace(), entry.name(), &options).await;
         if let Some(error) = deleted.err().filter(|error| error.code() != 404) {
             failure.get_or_init(|| error);
         }
     };
     // After a failure, start no more deletions. Those in progress finish, because they may have ClusterIPs to release.
-    let places = (0..page.items.len()).map_while(|at| failure.get().is_none().then_some(at));
+    let places = (0..items.len()).map_while(|at| failure.get().is_none().then_some(at));
     stream::iter(places).for_each_concurrent(WORKERS, &delete).await;
-    failure.into_inner().map_or_else(|| read::write(call, page), Err)
+    failure.into_inner().map_or_else(|| read::reply(call, Snapshot { items: items.into(), ..page }), Err)
 }

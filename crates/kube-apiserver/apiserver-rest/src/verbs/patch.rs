@@ -295,15 +295,8 @@ pub(super) async fn patch_object(
     let patch = read_patch(request).await?;
     let options = patch.options(&request.query)?;
     let info = &request.info;
-    let target = Target {
-        kind,
-        namespace: &info.namespace,
-        name: &info.name,
-        subresource: &info.subresource,
-        rules: if status { Rules::Status } else { Rules::Main },
-        conditional: patch.names_version(),
-        owns: patch.owns(),
-    };
+    let rules = if status { Rules::Status } else { Rules::Main };
+    let target = Target { conditional: patch.names_version(), owns: patch.owns(), ..Target::of(kind, info, rules) };
     let writer = Writer::of(request, options.dry_run);
     // A manifest exported with its status makes every client-side apply send such a patch.
     if !status && kind.row.has(Sub::Status) && patch.names_only("status") && !is_client_side_apply(request) {
@@ -312,7 +305,7 @@ pub(super) async fn patch_object(
         request.warn("spec: ignored by the status subresource; patch the main resource");
     }
     let makes = patch.config().filter(|_| !status);
-    let whole = |old: &Value| defaulted(kind, patched_object(kind, request, &patch, old, &options)?);
+    let whole = |old: &Value| defaulted(kind, patched(kind, request, &patch, old, &options)?);
     let ignores_spec = status && (kind.custom.is_some() || kind.is(crd::GROUP, crd::PLURAL));
     let spares_spec = (ignores_spec || kind.strategy.has_independent_status()) && patch.leaves_spec();
     let change = |old: &Value| if spares_spec { around_spec(old, status, &whole) } else { whole(old) };
@@ -320,7 +313,7 @@ pub(super) async fn patch_object(
         let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };
         let updated = update::update_drafted(deps, &writer, &target, abridged, &change).await;
         let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
-            return Ok((StatusCode::OK, updated?.bytes));
+            return Ok((StatusCode::OK, updated?));
         };
         match Box::pin(make(deps, kind, request, config, &options, &writer)).await {
             Err(error) if error.reason() == "AlreadyExists" => {}
@@ -400,11 +393,7 @@ async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
 }
 
 /// Returns the patched object, after checking that its identity is unchanged.
-pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptions) -> Result<Value, ApiError> {
-    patched_object(call.kind, call.request, patch, old, options)
-}
-
-fn patched_object(
+pub fn patched(
     kind: &Kind,
     request: &Request,
     patch: &Patch,

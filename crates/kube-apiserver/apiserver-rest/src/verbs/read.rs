@@ -11,7 +11,7 @@ use apiserver_model::http::reply::{JSON, Reply, YAML};
 use apiserver_model::object::{self, EventType};
 use apiserver_model::webhook::WebhookTransport;
 use apiserver_request::request::Request;
-use apiserver_storage::cache::{Cache, Entry, Listed, ResourceStore, Selection, Snapshot};
+use apiserver_storage::cache::{Cache, Entry, ResourceStore, Selection, Snapshot};
 use apiserver_storage::{conversion, store};
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use base64::{DecodeError, Engine as _};
@@ -188,18 +188,14 @@ pub async fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
 }
 
 /// Returns the objects that the query selects, in the version of the request.
-pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
-    snapshot(call).await.map(Listed::from)
-}
-
-async fn snapshot(call: &Call<'_>) -> Result<Snapshot, ApiError> {
+pub async fn snapshot(call: &Call<'_>) -> Result<Snapshot, ApiError> {
     let Call { api, kind, request } = *call;
     let features = api.catalog().features;
-    select(&Read { resource: &api.caches().resource(kind), kind, request, features }, api, api.paginates_version_zero())
-        .await
+    let read = Read { resource: &api.caches().resource(kind), kind, request, features };
+    select(&read, api, api.rest_options().paginates_version_zero).await
 }
 
-/// Implements [`page`]. `webhooks` converts custom resources.
+/// Implements [`snapshot`]. `webhooks` converts custom resources.
 pub(super) async fn select(
     read: &Read<'_>,
     webhooks: &dyn WebhookTransport,
@@ -338,11 +334,11 @@ async fn from_store(
                 let left = page.count.saturating_sub(at as u64 + 1).max(u64::from(page.more || total > at as u64 + 1));
                 let next_after = (left > 0).then(|| key.to_owned());
                 let remaining = next_after.as_ref().filter(|_| selection.is_plain()).map(|_| left);
-                return Ok(Listed { items, revision, next_after, remaining }.into());
+                return Ok(Snapshot { items: items.into(), revision, next_after, remaining });
             }
         }
         if !page.more {
-            return Ok(Listed { items, revision, next_after: None, remaining: None }.into());
+            return Ok(Snapshot { items: items.into(), revision, next_after: None, remaining: None });
         }
     }
 }
@@ -369,14 +365,10 @@ pub fn computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
     let items: Result<Vec<Arc<Entry>>, _> = objects.iter().map(entry).collect();
     let mut items = items.map_err(ApiError::internal)?;
     items.retain(|entry| selection.matches(entry));
-    write(call, Listed { items, revision: 0, next_after: None, remaining: None })
+    reply(call, Snapshot { items: items.into(), revision: 0, next_after: None, remaining: None })
 }
 
-pub fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
-    reply(call, page.into())
-}
-
-fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
+pub fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let mut metadata = Map::new();
     metadata.insert("resourceVersion".to_owned(), page.revision.to_string().into());

@@ -138,8 +138,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
     // Read this first, so that a bookmark never covers events that have not been sent.
     let reached = feed.revision();
-    let opened =
-        cache.intact(|corrupt_key| first.may_select(corrupt_key), || Watcher::open_packed(&cache, start, &first))?;
+    let opened = cache.intact(|corrupt_key| first.may_select(corrupt_key), || Watcher::open(&cache, start, &first))?;
     match resumable.and(opened) {
         Ok((mut watcher, initial, revision)) => {
             if !options.bookmarks {

@@ -2,6 +2,7 @@
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinitionCondition as Condition;
 use api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use apiserver_model::object::add_finalizer;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -14,12 +15,7 @@ const TERMINATING: &str = "Terminating";
 
 /// Adds the cleanup finalizer and the Terminating condition, as the first step of deleting a CRD.
 pub fn mark(definition: &mut Value, now: Timestamp) {
-    let finalizers = &mut definition["metadata"]["finalizers"];
-    match finalizers.as_array_mut() {
-        Some(list) if list.iter().any(|finalizer| finalizer == CLEANUP) => {}
-        Some(list) => list.push(CLEANUP.into()),
-        None => *finalizers = json!([CLEANUP]),
-    }
+    add_finalizer(definition, CLEANUP);
     let why = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     set_terminating(definition, ("True", "InstanceDeletionPending", why), now);
 }

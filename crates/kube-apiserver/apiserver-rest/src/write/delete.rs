@@ -21,7 +21,6 @@ const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// The result of a delete.
 pub struct Deleted {
     pub bytes: Bytes,
     pub uid: String,

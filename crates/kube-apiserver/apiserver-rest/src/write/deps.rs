@@ -84,12 +84,6 @@ pub(crate) struct Write<'a> {
     pub is_abridged: bool,
 }
 
-impl Write<'_> {
-    fn operation(self) -> Operation {
-        if self.old.is_some() { Operation::Update } else { Operation::Create }
-    }
-}
-
 pub(crate) type Verdict<'a, T = ()> = BoxFuture<'a, Result<T, ApiError>>;
 
 /// The decisions of a write that depend on other objects or on the server's configuration.
@@ -100,19 +94,15 @@ pub(crate) trait AdmissionChain: Send + Sync {
     /// Returns whether a webhook or policy has a rule for this status write.
     fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> Verdict<'a, bool>;
 
-    /// Runs mutating admission.
     fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a>;
 
     /// Records type-checking warnings in the status of a ValidatingAdmissionPolicy.
     fn type_check(&self, kind: &Kind, new: &mut Draft);
 
-    /// Runs validating admission.
     fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a>;
 
     /// Checks the permissions that depend on the changed fields, for an update that failed validation.
-    fn authorize_fields<'a>(&'a self, _write: Write<'a>, _new: &'a Value) -> Verdict<'a> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    fn authorize_fields(&self, write: Write<'_>, new: &Value) -> Result<(), ApiError>;
 
     /// Charges the write to the quotas of its namespace.
     fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge>;
@@ -130,7 +120,6 @@ pub(crate) trait AdmissionChain: Send + Sync {
         fresh: bool,
     ) -> Verdict<'a, Option<(String, u64)>>;
 
-    /// Admits a deletion.
     fn delete<'a>(
         &'a self,
         kind: &'a Kind,
@@ -145,7 +134,9 @@ pub(crate) struct ConfiguredChain<'a>(pub &'a dyn AdmissionContext);
 
 impl ConfiguredChain<'_> {
     fn attributes<'a>(&'a self, write: Write<'a>) -> plugin::Attributes<'a> {
-        chain::attributes(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old)
+        let operation = if write.old.is_some() { Operation::Update } else { Operation::Create };
+        let attributes = chain::attributes(self.0, write.kind, write.writer, operation, write.subresource, write.old);
+        plugin::Attributes { is_abridged: write.is_abridged, ..attributes }
     }
 }
 
@@ -161,14 +152,8 @@ impl AdmissionChain for ConfiguredChain<'_> {
 
     fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a> {
         Box::pin(async move {
-            let Write { kind, writer, subresource, old, is_abridged } = write;
             // The chain reports its edits when it returns.
-            let tree = new.edit(Changed::Nothing);
-            let changed = if is_abridged {
-                chain::mutate_built_in(self.0, self.attributes(write), tree).await?
-            } else {
-                chain::mutate(self.0, kind, writer, write.operation(), subresource, old, tree).await?
-            };
+            let changed = chain::mutate(self.0, self.attributes(write), new.edit(Changed::Nothing)).await?;
             new.edit(changed);
             Ok(())
         })
@@ -181,18 +166,15 @@ impl AdmissionChain for ConfiguredChain<'_> {
     }
 
     fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a> {
-        if write.is_abridged {
-            return chain::validate_built_in(self.0, self.attributes(write), new);
-        }
-        chain::validate(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old, new)
+        chain::validate(self.0, self.attributes(write), new)
     }
 
     fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge> {
-        chain::charge(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old, new)
+        chain::charge(self.0, self.attributes(write), new)
     }
 
-    fn authorize_fields<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a> {
-        chain::authorize_claim_status(self.attributes(write), new)
+    fn authorize_fields(&self, write: Write<'_>, new: &Value) -> Result<(), ApiError> {
+        chain::authorize_claim_status(&self.attributes(write), new)
     }
 
     fn refund(&self, charge: Charge) -> BoxFuture<'_, ()> {
@@ -209,7 +191,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
             if fresh {
                 self.0.caches().fresh().await?;
             }
-            let revision = chain::open_namespace(self.0, write.kind, write.writer, new).await?;
+            let revision = chain::open_namespace(&self.attributes(write), new).await?;
             let namespaces = || self.0.caches().resource(&self.0.cached("namespaces").kind);
             Ok(revision.map(|revision| (namespaces().key("", meta::namespace(new)), revision)))
         })

@@ -5,17 +5,15 @@ use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
 use apiserver_model::metrics::record_client_request;
 use apiserver_model::options::Deletion;
-use apiserver_model::user::User;
 use apiserver_model::validation;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects;
 use futures::future::{BoxFuture, join_all};
-use jiff::Timestamp;
 use serde_json::Value;
 
 use super::abridged::Abridged;
 use super::deps::WriteDeps;
-use super::update::{self, Ownership, Rules, Target};
+use super::update::{self, Rules, Target};
 use super::{WriteContext, create, delete};
 
 /// The size of a batch of independent writes.
@@ -39,8 +37,7 @@ pub fn ensure<'a>(
     Box::pin(async move {
         let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
         if objects::current(api, kind, &namespace, &name).await?.is_none() {
-            let user = User::loopback();
-            return match counted("POST", create::new_object(api, kind, &writer(&user), wanted).await) {
+            return match counted("POST", create::new_object(api, kind, &Writer::loopback(), wanted).await) {
                 Err(error) if error.reason() != "AlreadyExists" => Err(error),
                 _ => Ok(()),
             };
@@ -59,10 +56,9 @@ pub fn change<'a>(
     mutate: &'a (dyn Fn(&Value) -> Value + Send + Sync),
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
-        let user = User::loopback();
         let subresource = if rules == Rules::Status { "status" } else { "" };
-        let target = Target { kind, namespace, name, subresource, rules, conditional: false, owns: Ownership::Changes };
-        let changed = update::update(api, &writer(&user), &target, &|old| {
+        let target = Target { subresource, rules, ..Target::new(kind, namespace, name) };
+        let changed = update::update(api, &Writer::loopback(), &target, &|old| {
             let mut new = mutate(old);
             kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
             Ok(new)
@@ -79,14 +75,9 @@ pub fn remove<'a>(
     name: &'a str,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
-        let user = User::loopback();
-        let deleted = delete::one(api, kind, &writer(&user), namespace, name, &Deletion::default()).await;
+        let deleted = delete::one(api, kind, &Writer::loopback(), namespace, name, &Deletion::default()).await;
         unless_gone(counted("DELETE", deleted))
     })
-}
-
-fn writer(user: &User) -> Writer<'_> {
-    Writer { user, now: Timestamp::now(), dry_run: false, request: None }
 }
 
 /// Counts a write as a request of the loopback client, which upstream's built-in controllers use.
@@ -103,29 +94,20 @@ fn unless_gone(done: Result<(), ApiError>) -> Result<(), ApiError> {
     }
 }
 
-/// Updates an object without applying defaults. Unlike [`change`], it fails if the object does not exist.
-pub fn update<'a>(
-    api: &'a dyn WriteContext,
-    target: &'a Target<'a>,
-    mutate: update::Mutation<'a>,
-) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(async move { counted("PUT", update::update(api, &writer(&User::loopback()), target, mutate).await) })
-}
-
-/// Like [`update`]. In a status write, `mutate` may be given an object that lacks parts of its spec and of
-/// `managedFields`.
+/// Updates an object without applying defaults. Unlike [`change`], it fails if the object does not exist. In a status
+/// write, `mutate` may be given an object that lacks parts of its spec and of `managedFields`.
 pub fn update_abridged<'a>(
     api: &'a dyn WriteContext,
     target: &'a Target<'a>,
     mutate: update::Mutation<'a>,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
-        let (deps, user) = (WriteDeps::of(api, target.kind), User::loopback());
+        let deps = WriteDeps::of(api, target.kind);
         // Webhooks and policies do not see the server's own writes.
         let abridged = Abridged::cached(&deps, target.kind, target.namespace, target.name);
         let (abridged, mutate) =
             (abridged.filter(|_| target.rules == Rules::Status), |old: &Value| Ok(mutate(old)?.into()));
-        counted("PUT", update::update_drafted(&deps, &writer(&user), target, abridged, &mutate).await)
+        counted("PUT", update::update_drafted(&deps, &Writer::loopback(), target, abridged, &mutate).await)
     })
 }
 
@@ -137,7 +119,7 @@ pub fn delete<'a>(
     name: &'a str,
     options: &'a Deletion,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(async move {
-        counted("DELETE", delete::one(api, kind, &writer(&User::loopback()), namespace, name, options).await)
-    })
+    Box::pin(
+        async move { counted("DELETE", delete::one(api, kind, &Writer::loopback(), namespace, name, options).await) },
+    )
 }

@@ -13,8 +13,6 @@ mod owners;
 pub(crate) mod pending;
 pub mod update;
 
-use std::ops::Deref;
-
 use api::field::Path;
 use api::table::Sub;
 use api::{ApiError, ErrorList, meta};
@@ -54,25 +52,10 @@ pub trait WriteContext: Storage + AdmissionContext {
     /// Returns the locks that serialize conflicting writers of one object.
     fn write_locks(&self) -> &KeyedMutex;
 
-    /// Returns the allocator of ClusterIPs and NodePorts.
     fn services(&self) -> &ServiceAllocator;
 
     /// Returns whether the GenericWorkload feature gate is enabled.
     fn generic_workload(&self) -> bool;
-}
-
-impl<P: Deref<Target: WriteContext> + Send + Sync> WriteContext for P {
-    fn write_locks(&self) -> &KeyedMutex {
-        (**self).write_locks()
-    }
-
-    fn services(&self) -> &ServiceAllocator {
-        (**self).services()
-    }
-
-    fn generic_workload(&self) -> bool {
-        (**self).generic_workload()
-    }
 }
 
 /// Drops the fields whose gates are off.
@@ -110,7 +93,6 @@ fn validate_draft(kind: &Kind, new: &mut Draft, old: Option<&Value>, ctx: &Conte
     finish_validation(kind, new, old, ctx, checked, decoded)
 }
 
-/// Applies the kind's defaults.
 pub(crate) fn defaulted(kind: &Kind, object: Value) -> Result<Draft, ApiError> {
     Draft::defaulted(&*kind.strategy, object).map_err(|e| validation::decode_error(&kind.row, &e))
 }

@@ -3,6 +3,7 @@
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
 use apiserver_model::catalog::Kind;
+use apiserver_model::http::info::RequestInfo;
 use apiserver_model::object::{self, names_version};
 use apiserver_model::validation;
 use apiserver_request::request::{Writer, conversions};
@@ -43,6 +44,28 @@ pub struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
+    /// An unconditional update of the main resource.
+    pub fn new(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Self {
+        Self {
+            kind,
+            namespace,
+            name,
+            subresource: "",
+            rules: Rules::Main,
+            conditional: false,
+            owns: Ownership::Changes,
+        }
+    }
+
+    /// An unconditional update of the object and the subresource that a request names.
+    pub fn of(kind: &'a Kind, info: &'a RequestInfo, rules: Rules) -> Self {
+        Self { subresource: &info.subresource, rules, ..Self::new(kind, &info.namespace, &info.name) }
+    }
+
+    /// A change that the handler of a subresource has checked, and that leaves `managedFields` as they are.
+    pub fn trusted(kind: &'a Kind, namespace: &'a str, name: &'a str, subresource: &'a str) -> Self {
+        Self { subresource, rules: Rules::Trusted, owns: Ownership::Settled, ..Self::new(kind, namespace, name) }
+    }
     fn write(&self, writer: &'a Writer<'a>, old: &'a Current) -> Write<'a> {
         Write { kind: self.kind, writer, subresource: self.subresource, old: Some(&old.value), is_abridged: false }
     }
@@ -71,12 +94,6 @@ pub struct Part<'a> {
     pub check: Check<'a>,
 }
 
-/// The object after the change, as it is served.
-pub struct Updated {
-    pub bytes: Bytes,
-    pub deleted: bool,
-}
-
 pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
     match meta::name(object) {
         "" => Err(ApiError::bad_request(format!(
@@ -89,16 +106,6 @@ pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Updates an object whose storage version may differ. `mutate` and the result use the version of the request.
-pub async fn update_served(
-    api: &dyn WriteContext,
-    writer: &Writer<'_>,
-    target: &Target<'_>,
-    mutate: Mutation<'_>,
-) -> Result<Updated, ApiError> {
-    update_drafted(&WriteDeps::of(api, target.kind), writer, target, None, &|old| mutate(old).map(Draft::from)).await
-}
-
 /// Updates an object. `mutate` may run several times. It and the result use the version of `target.kind`.
 ///
 /// Only its first run is given the `abridged` object.
@@ -108,7 +115,7 @@ pub(crate) async fn update_drafted(
     target: &Target<'_>,
     abridged: Option<Abridged>,
     mutate: DraftMutation<'_>,
-) -> Result<Updated, ApiError> {
+) -> Result<Bytes, ApiError> {
     let kind = target.kind;
     let (stored, in_request_version) = match kind.validated_as() {
         Some(kept) => (Target { kind: kept, owns: Ownership::Settled, ..*target }, Some(target)),
@@ -116,25 +123,18 @@ pub(crate) async fn update_drafted(
     };
     let updated =
         carry_through(deps, writer, &stored, abridged, &Change { mutate, in_request_version, part: None }).await?;
-    Ok(Updated { bytes: conversion::bytes(deps.objects.converters(), kind, &updated.bytes).await?, ..updated })
+    conversion::bytes(deps.objects.converters(), kind, &updated).await
 }
 
-/// Changes an object. `mutate` makes the new object from the old one and may run several times.
+/// Updates an object in its storage version. `mutate` makes the new object from the old one and may run several times.
 pub async fn update(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
     target: &Target<'_>,
     mutate: Mutation<'_>,
-) -> Result<Updated, ApiError> {
-    let mutate: DraftMutation<'_> = &|old| mutate(old).map(Draft::from);
-    carry_through(
-        &WriteDeps::of(api, target.kind),
-        writer,
-        target,
-        None,
-        &Change { mutate, in_request_version: None, part: None },
-    )
-    .await
+) -> Result<Bytes, ApiError> {
+    let change = Change { mutate: &|old| mutate(old).map(Draft::from), in_request_version: None, part: None };
+    carry_through(&WriteDeps::of(api, target.kind), writer, target, None, &change).await
 }
 
 /// Like [`update`], for a subresource whose rules also apply to the changes made by admission.
@@ -144,16 +144,9 @@ pub async fn update_part(
     target: &Target<'_>,
     part: Part<'_>,
     mutate: Mutation<'_>,
-) -> Result<Updated, ApiError> {
-    let mutate: DraftMutation<'_> = &|old| mutate(old).map(Draft::from);
-    carry_through(
-        &WriteDeps::of(api, target.kind),
-        writer,
-        target,
-        None,
-        &Change { mutate, in_request_version: None, part: Some(part) },
-    )
-    .await
+) -> Result<Bytes, ApiError> {
+    let change = Change { mutate: &|old| mutate(old).map(Draft::from), in_request_version: None, part: Some(part) };
+    carry_through(&WriteDeps::of(api, target.kind), writer, target, None, &change).await
 }
 
 /// A mutation. `in_request_version` is its target in the version of the request, if that is not the storage version.
@@ -193,7 +186,7 @@ async fn carry_through(
     target: &Target<'_>,
     mut abridged: Option<Abridged>,
     change: &Change<'_>,
-) -> Result<Updated, ApiError> {
+) -> Result<Bytes, ApiError> {
     let Target { kind, namespace, name, .. } = *target;
     let gr = kind.row.group_resource();
     let key = deps.objects.key(namespace, name);
@@ -206,10 +199,7 @@ async fn carry_through(
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
         let abridged = abridged.take();
         match write_path(deps, writer, target, &mut old, abridged.as_ref(), change).await {
-            Ok(Swapped::Done(bytes)) => {
-                let deleted = false;
-                return Ok(Updated { bytes, deleted });
-            }
+            Ok(Swapped::Done(bytes)) => return Ok(bytes),
             Ok(Swapped::Conflict(newer)) => {
                 current = deps.objects.after_conflict(kind, namespace, name, lock.as_mut(), newer).await?;
             }
@@ -257,7 +247,7 @@ async fn write_path(
     };
     let written = async {
         if let Err(invalid) = validate(writer, target, old, &mut new, &ctx) {
-            return deps.admission.authorize_fields(target.write(writer, old), &new).await.and(Err(invalid));
+            return deps.admission.authorize_fields(target.write(writer, old), &new).and(Err(invalid));
         }
         deps.admission.validate(Write { is_abridged, ..target.write(writer, old) }, &new).await?;
         charge_and_store(deps, writer, target, old, abridged, new.edit(Changed::Anything)).await
@@ -280,15 +270,8 @@ async fn requested(
     check_uid(kind, &new, meta::uid(&old.value))?;
     super::owners::dedup_before_admission(&mut new, writer);
     if target.owns == Ownership::Changes {
-        managed_fields::updated(
-            deps.objects.converters(),
-            kind,
-            writer,
-            target.subresource,
-            &old.value,
-            new.edit(Changed::Nothing),
-        )
-        .await;
+        let tree = new.edit(Changed::Nothing);
+        managed_fields::updated(deps.objects.converters(), kind, writer, target.subresource, &old.value, tree).await;
     }
     super::set_type(kind, &mut new);
     Ok(new)
@@ -468,21 +451,17 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), Ap
     let gr = kind.row.group_resource();
     let name = meta::name(&old.value);
     check_uid(kind, new, meta::uid(&old.value))?;
+    let invalid = |version: Value, why| {
+        let error = Error::invalid(&Path::new("metadata").child("resourceVersion"), version, why);
+        ApiError::invalid(gr.group, gr.resource, name, &ErrorList::from_iter([error]))
+    };
     match meta::resource_version(new) {
         "" | "0" if kind.strategy.allow_unconditional_update() => Ok(()),
-        "" | "0" => {
-            let path = Path::new("metadata").child("resourceVersion");
-            let error = Error::invalid(&path, 0, "must be specified for an update");
-            Err(ApiError::invalid(gr.group, gr.resource, name, &ErrorList::from_iter([error])))
-        }
+        "" | "0" => Err(invalid(0.into(), "must be specified for an update")),
         version => match version.parse::<u64>() {
             Ok(revision) if revision == old.revision => Ok(()),
             Ok(_) => Err(ApiError::stale(gr, name)),
-            Err(_) => {
-                let path = Path::new("metadata").child("resourceVersion");
-                let error = Error::invalid(&path, version, "strconv.ParseUint: parsing: invalid syntax");
-                Err(ApiError::invalid(gr.group, gr.resource, name, &ErrorList::from_iter([error])))
-            }
+            Err(_) => Err(invalid(version.into(), "strconv.ParseUint: parsing: invalid syntax")),
         },
     }
 }

@@ -28,7 +28,6 @@ pub struct Caches {
     by_path: HashMap<String, Arc<Cache>>,
     resources: HashMap<String, Arc<ResourceStore>>,
     main: Backend,
-    /// The caches of custom resources.
     pub(super) custom_caches: Arc<CustomCaches>,
     pub(super) observer: OnceLock<Observer>,
     pub(super) core: Arc<Feed>,
@@ -39,14 +38,9 @@ pub struct Caches {
 }
 
 impl Caches {
-    /// Creates caches that all belong to the core feed. The future must be driven: it reads the store's revision.
-    pub fn new(kinds: Vec<Arc<Kind>>, store: Store) -> (Arc<Self>, impl Future<Output = ()>) {
-        let (ask, asked) = mpsc::channel(MAX_WAITERS);
-        (Arc::new(Self::empty(kinds, Backend::Etcd(Arc::new(store.clone())), ask)), answer_revisions(store, asked))
-    }
-
-    /// Like [`Caches::new`], but gives Leases and Events their own feeds, and their own stores if any are passed.
-    pub fn with_feeds(
+    /// Creates the caches. Leases and Events get their own feeds, and their own stores if any are passed. The future
+    /// must be driven: it reads the stores' revisions.
+    pub fn new(
         kinds: Vec<Arc<Kind>>,
         main: Store,
         leases: Option<Store>,
@@ -126,22 +120,6 @@ impl Caches {
             let cache = CacheSource::Custom(self.custom_caches.clone());
             Arc::new(ResourceStore::new(kind, Class::Core, self.main.clone(), cache, self.core.clone()))
         })
-    }
-
-    /// Like [`Self::resource`], but uses `store` in place of an in-memory one.
-    pub(crate) fn resource_in(&self, kind: &Kind, store: &Store) -> Arc<ResourceStore> {
-        if let Backend::Etcd(_) = self.main {
-            return self.resource(kind);
-        }
-        let cache = self.get(&kind.storage_path).cloned();
-        let cache = cache.map_or_else(|| CacheSource::Custom(self.custom_caches.clone()), CacheSource::Builtin);
-        Arc::new(ResourceStore::new(
-            kind,
-            Class::Core,
-            Backend::Etcd(Arc::new(store.clone())),
-            cache,
-            self.core.clone(),
-        ))
     }
 
     fn dedicated(&self, cache: &Cache) -> Option<&DedicatedFeed> {
@@ -279,11 +257,6 @@ impl Caches {
         self.core.reach_soon(revision).await
     }
 
-    /// Calls [`Feed::wait_for`] on the core feed.
-    pub async fn wait_for(&self, revision: u64) -> Result<(), ApiError> {
-        self.core.wait_for(revision).await
-    }
-
     /// Waits until the core caches are loaded.
     pub async fn wait_loaded(&self) {
         self.core.wait_loaded().await;
@@ -323,7 +296,7 @@ mod tests {
         };
         let (metrics, dialer) = Default::default();
         let store = Store::connect(&config, &Catalog::builtin(), &metrics, dialer).await;
-        Caches::with_feeds(kinds, store.expect("nothing is contacted yet"), None, None).0
+        Caches::new(kinds, store.expect("nothing is contacted yet"), None, None).0
     }
 
     #[tokio::test(start_paused = true)]
@@ -351,7 +324,7 @@ mod tests {
         let is_given_up =
             async || tokio::time::timeout(LONGEST_STALL, caches.core.stay_stalled(FRESH_TIMEOUT)).await.is_ok();
         caches.advance(4);
-        caches.wait_for(9).await.expect_err("a client may name any revision");
+        caches.core.wait_for(9).await.expect_err("a client may name any revision");
         let slowly = async { caches.advance(5) };
         tokio::join!(biased; caches.reach(9), slowly).0.expect_err("too slow, but moving");
         assert!(!is_given_up().await);

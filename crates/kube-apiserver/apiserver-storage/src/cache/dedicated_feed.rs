@@ -227,11 +227,7 @@ impl DedicatedFeed {
         }
         if !batch.is_empty() {
             self.store.open_changes(&mut batch).await.map_err(|_| WatchEnd::Behind)?;
-            let relative = |change: Change| RawChange {
-                key: change.key()[self.prefix.len()..].to_owned(),
-                revision: change.revision(),
-                value: if let Change::Put(stored) = change { Some(stored.value) } else { None },
-            };
+            let relative = |change: Change| RawChange::new(change.key()[self.prefix.len()..].to_owned(), change);
             self.cache.apply_observed(batch.into_iter().map(relative).collect(), observer);
         }
         Ok(())

@@ -34,7 +34,6 @@ impl Handle {
         self.slot.key()
     }
 
-    /// Returns the revision of this version.
     pub fn revision(&self) -> u64 {
         self.slot.revision()
     }

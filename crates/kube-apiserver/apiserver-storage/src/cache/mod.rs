@@ -44,12 +44,13 @@ use self::corrupt_objects::Contents;
 use self::ring::Ring;
 use self::slot::{Slot, SlotPacker};
 use self::watch_notifier::WatchNotifier;
+use crate::store::Change;
 
 pub use self::caches::Caches;
 pub use self::entry::{Entry, Event, message_frame};
 pub use self::feed::Feed;
 pub use self::items::{Handle, Items};
-pub use self::pages::{Listed, Snapshot};
+pub use self::pages::Snapshot;
 pub use self::resource_store::ResourceStore;
 pub use self::selection::Selection;
 pub use self::watcher::{Start, WatchLost, Watcher};
@@ -57,7 +58,6 @@ pub use self::watcher::{Start, WatchLost, Watcher};
 /// Receives each event of the store watch, before its revision counts as reached. It must not block.
 pub type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
 
-/// The cache of one resource.
 pub struct Cache {
     pub kind: Arc<Kind>,
     state: RwLock<State>,
@@ -172,24 +172,14 @@ impl Cache {
 
     /// Everything in a namespace (all namespaces when empty).
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry>> {
-        self.list(&Selection::within(namespace), None, 0).items
+        self.snapshot(&Selection::within(namespace), None, 0).items.into_vec()
     }
 
     /// Returns at most `limit` (0: all) selected objects, in key order, starting after the key `after`.
-    pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
-        self.snapshot(selection, after, limit).into()
-    }
-
-    /// Like [`Self::list`], without unpacking a long list.
     pub fn snapshot(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Snapshot {
         let state = self.state.read();
         let revision = state.revision;
         pages::read(&self.kind, state, selection, after, limit, revision)
-    }
-
-    #[cfg(test)]
-    fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
-        self.snapshot_at(selection, after, limit, revision).map(Listed::from)
     }
 
     /// Like [`Self::snapshot`], at a past revision. Returns `None` if the ring no longer reaches back to it.
@@ -293,6 +283,13 @@ pub(crate) struct RawChange {
     pub revision: u64,
     /// `None`: deleted.
     pub value: Option<Vec<u8>>,
+}
+
+impl RawChange {
+    fn new(key: String, change: Change) -> Self {
+        let revision = change.revision();
+        Self { key, revision, value: if let Change::Put(stored) = change { Some(stored.value) } else { None } }
+    }
 }
 
 impl State {

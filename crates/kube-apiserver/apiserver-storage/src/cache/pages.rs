@@ -15,36 +15,16 @@ use parking_lot::RwLockReadGuard;
 use super::items::{DECODED_INLINE, Items, MAX_UNPACKED};
 use super::ring::Record;
 use super::slot::{self, FieldFilter, Slot};
-use super::{Entry, Selection, State};
+use super::{Selection, State};
 
-/// One page of a list.
-pub struct Listed {
-    pub items: Vec<Arc<Entry>>,
+/// One page of a list. Its objects may still be compressed.
+pub struct Snapshot {
+    pub items: Items,
     /// The items include all changes of this resource up to here.
     pub revision: u64,
     /// The key after which the next page begins.
     pub next_after: Option<String>,
     pub remaining: Option<u64>,
-}
-
-/// Like [`Listed`], but the objects may still be compressed.
-pub struct Snapshot {
-    pub items: Items,
-    pub revision: u64,
-    pub next_after: Option<String>,
-    pub remaining: Option<u64>,
-}
-
-impl From<Listed> for Snapshot {
-    fn from(Listed { items, revision, next_after, remaining }: Listed) -> Self {
-        Self { items: items.into(), revision, next_after, remaining }
-    }
-}
-
-impl From<Snapshot> for Listed {
-    fn from(Snapshot { items, revision, next_after, remaining }: Snapshot) -> Self {
-        Self { items: items.into_vec(), revision, next_after, remaining }
-    }
 }
 
 type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);

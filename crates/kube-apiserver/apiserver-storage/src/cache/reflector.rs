@@ -166,11 +166,7 @@ impl Caches {
             let Some((cache, key)) = change.key().strip_prefix(prefix).and_then(|key| self.route(key)) else {
                 continue;
             };
-            let raw = RawChange { key: key.to_owned(), revision: change.revision(), value: None };
-            let raw = match change {
-                Change::Put(stored) => RawChange { value: Some(stored.value), ..raw },
-                Change::Delete { .. } => raw,
-            };
+            let raw = RawChange::new(key.to_owned(), change);
             match &mut run {
                 Some((same, changes)) if Arc::ptr_eq(same, &cache) => changes.push(raw),
                 _ => {

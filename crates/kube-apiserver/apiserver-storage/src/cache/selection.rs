@@ -114,7 +114,6 @@ impl Selection {
         key.starts_with(&self.key_prefix()) && self.fields.iter().all(allows)
     }
 
-    /// Returns the key prefix of the namespace.
     pub fn key_prefix(&self) -> String {
         if self.namespace.is_empty() { String::new() } else { format!("{}/", self.namespace) }
     }

@@ -128,7 +128,7 @@ mod tests {
         }
         cache.install(contents, 3);
         let all = Selection::default();
-        let (_, initial, _) = Watcher::open_packed(&cache, Start::Now, &all).expect("not too old");
+        let (_, initial, _) = Watcher::open(&cache, Start::Now, &all).expect("not too old");
         let lists = [cache.snapshot(&all, None, 0).items, initial];
         assert_eq!(cache.get(&key(1000)).as_ref().map(Arc::strong_count), Some(1), "no list holds it unpacked");
         cache.apply(vec![RawChange { key: key(1000), revision: 4, value: None }]);

@@ -7,6 +7,35 @@ use serde_json::json;
 use super::watcher::{Start, WatchLost, Watcher};
 use super::*;
 
+/// A page with its objects unpacked.
+pub(super) struct Listed {
+    pub items: Vec<Arc<Entry>>,
+    pub next_after: Option<String>,
+    pub remaining: Option<u64>,
+}
+
+impl From<Snapshot> for Listed {
+    fn from(Snapshot { items, next_after, remaining, .. }: Snapshot) -> Self {
+        Self { items: items.into_vec(), next_after, remaining }
+    }
+}
+
+impl Cache {
+    pub(super) fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
+        self.snapshot(selection, after, limit).into()
+    }
+
+    pub(super) fn list_at(
+        &self,
+        selection: &Selection,
+        after: Option<&str>,
+        limit: usize,
+        revision: u64,
+    ) -> Option<Listed> {
+        self.snapshot_at(selection, after, limit, revision).map(Listed::from)
+    }
+}
+
 fn pods() -> Arc<Cache> {
     Arc::new(Cache::new(Catalog::builtin().find("", "v1", "pods").expect("built in").clone()))
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::ring::ValueHash;
 use super::watch_notifier::Subscription;
-use super::{Cache, Entry, Event, Items, Selection, pages};
+use super::{Cache, Event, Items, Selection, pages};
 
 /// The most events returned at once.
 const BATCH: usize = 256;
@@ -44,20 +44,7 @@ pub struct Watcher {
 
 impl Watcher {
     /// Opens a watcher. Also returns the initial state, if `start` requests it, and its revision.
-    pub fn open(
-        cache: &Arc<Cache>,
-        start: Start,
-        selection: &Selection,
-    ) -> Result<(Self, Vec<Arc<Entry>>, u64), WatchLost> {
-        Self::open_packed(cache, start, selection).map(|(watcher, initial, at)| (watcher, initial.into_vec(), at))
-    }
-
-    /// Like [`Self::open`], without unpacking a large initial state.
-    pub fn open_packed(
-        cache: &Arc<Cache>,
-        start: Start,
-        selection: &Selection,
-    ) -> Result<(Self, Items, u64), WatchLost> {
+    pub fn open(cache: &Arc<Cache>, start: Start, selection: &Selection) -> Result<(Self, Items, u64), WatchLost> {
         let topic = selection.topic();
         let value = ValueHash::of_topic(&topic);
         let state = cache.state.read();

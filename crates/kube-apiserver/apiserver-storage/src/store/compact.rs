@@ -10,7 +10,7 @@ use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::with_retries;
-use super::{Error, Store, quota_pressure, read_error, signed, unsigned};
+use super::{Error, Store, quota_pressure, read_error, revision_of, signed, unsigned};
 
 const KEY: &str = "compact_rev_key";
 /// A periodic compaction is split into one part per this many revisions, up to `MAX_PARTS`.
@@ -62,10 +62,7 @@ async fn relieve_pressure(store: &Store) -> Result<(), Error> {
 
 /// Returns false if the revision was already compacted.
 async fn compact_to(store: &Store, revision: u64) -> Result<bool, Error> {
-    let result = with_retries(read_error, |_| {
-        let mut kv = store.kv();
-        async move { kv.compact(signed(revision), None).await }
-    });
+    let result = with_retries(read_error, |_| async { store.kv().compact(signed(revision), None).await });
     let has_compacted = match result.await {
         Ok(_) => true,
         Err(Error::Compacted) => false,
@@ -159,12 +156,8 @@ struct Claim {
 /// Reads `compact_rev_key` at startup, so that the first compare-and-swap can succeed. Also returns the last compaction
 /// revision, which defaults to 0 if the key does not exist or its value is not a valid revision.
 async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
-    let answer = with_retries(Error::Read, |_| {
-        let mut kv = store.kv();
-        async move { kv.get(KEY, None).await }
-    })
-    .await?;
-    let revision = answer.header().map(|header| unsigned(header.revision())).ok_or(Error::Protocol)?;
+    let answer = with_retries(Error::Read, |_| async { store.kv().get(KEY, None).await }).await?;
+    let revision = revision_of(answer.header())?;
     let key = answer.kvs().first();
     let target = key.and_then(|key| key.value_str().ok()?.parse().ok().filter(|it| *it < unsigned(key.mod_revision())));
     let version = key.map_or(0, etcd_client::KeyValue::version);
@@ -173,18 +166,12 @@ async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
 
 /// Writes `revision` to the key, if that still has `version`.
 async fn claim(store: &Store, version: i64, revision: u64) -> Result<Claim, Error> {
-    let txn = || {
-        Txn::new()
-            .when([Compare::version(KEY, CompareOp::Equal, version)])
-            .and_then([TxnOp::put(KEY, revision.to_string(), None)])
-            .or_else([TxnOp::get(KEY, None)])
-    };
-    let answer = with_retries(Error::Write, |_| {
-        let (mut kv, txn) = (store.kv(), txn());
-        async move { kv.txn(txn).await }
-    })
-    .await?;
-    let current = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+    let txn = Txn::new()
+        .when([Compare::version(KEY, CompareOp::Equal, version)])
+        .and_then([TxnOp::put(KEY, revision.to_string(), None)])
+        .or_else([TxnOp::get(KEY, None)]);
+    let answer = store.txn(txn).await?;
+    let current = revision_of(answer.header())?;
     if !answer.succeeded() {
         let seen = answer.op_responses().into_iter().find_map(|op| match op {
             TxnOpResponse::Get(get) => get.kvs().first().map(etcd_client::KeyValue::version),

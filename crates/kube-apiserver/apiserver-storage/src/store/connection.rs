@@ -1,17 +1,18 @@
 //! The etcd client, which is recreated when its certificate or CA changes. Requests in flight finish on the old one.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use apiserver_model::config_file::read;
 use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
 use daemon::tls::ReloadingCert;
 use daemon::watch_file::Watch;
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
-use super::{Config, tunneled, unix_socket};
+use super::{Config, tunneled};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The silence after which a connection is pinged, and the time allowed for the reply.
@@ -40,7 +41,6 @@ fn public(config: &Config) -> Vec<Option<Vec<u8>>> {
 }
 
 async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
-    let read = |file: &Path| std::fs::read(file).with_context(|| format!("cannot read {}", file.display()));
     let (interval, timeout) = if config.servers.len() > 1 { FAILOVER_KEEP_ALIVE } else { KEEP_ALIVE };
     let mut options = ConnectOptions::new()
         .with_connect_timeout(CONNECT_TIMEOUT)
@@ -57,7 +57,7 @@ async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
         }
         options = options.with_tls(tls);
     }
-    if !dialer.is_direct() || config.servers.iter().any(|server| unix_socket::split(server).1.is_some()) {
+    if !dialer.is_direct() || config.servers.iter().any(|server| tunneled::split_socket(server).1.is_some()) {
         return tunneled::connect(&config.servers, options, dialer).await;
     }
     Ok(Client::connect(&config.servers, Some(options)).await?)

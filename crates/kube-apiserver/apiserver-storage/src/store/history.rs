@@ -10,9 +10,8 @@ use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 
 use super::lease::Leases;
 use super::retry::with_retries;
-use super::{Error, PAGE, Store, Stored, prefix_end, signed, stored, unsigned};
+use super::{Error, PAGE, Store, Stored, prefix_end, revision_of, signed, stored, unsigned};
 
-/// A write of one segment.
 pub enum SegmentWrite {
     /// Stores a key with a value from [`HistoryStore::encrypt`].
     Put(String, Vec<u8>),
@@ -105,13 +104,8 @@ impl HistoryStore {
             SegmentWrite::Delete(key) => TxnOp::delete(self.segment_key(&key), None),
         }));
         let unchanged = Compare::mod_revision(self.cursor_key(), CompareOp::Equal, signed(expected));
-        let txn = Txn::new().when([unchanged]).and_then(operations);
-        let response = with_retries(Error::Write, |_| {
-            let (mut kv, txn) = (self.store.kv(), txn.clone());
-            async move { kv.txn(txn).await }
-        })
-        .await?;
-        let revision = response.header().map(|header| unsigned(header.revision())).ok_or(Error::Protocol)?;
+        let response = self.store.txn(Txn::new().when([unchanged]).and_then(operations)).await?;
+        let revision = revision_of(response.header())?;
         Ok(response.succeeded().then_some(revision))
     }
 }

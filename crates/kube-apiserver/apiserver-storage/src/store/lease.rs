@@ -38,12 +38,7 @@ impl Leases {
             return Ok(lease.id);
         }
         let seconds = i64::try_from((ttl + REUSE).as_secs()).unwrap_or(i64::MAX);
-        let id = with_retries(Error::Lease, |_| {
-            let mut leases = client.lease_client();
-            async move { leases.grant(seconds, None).await }
-        })
-        .await?
-        .id();
+        let id = with_retries(Error::Lease, |_| async { client.lease_client().grant(seconds, None).await }).await?.id();
         *current = Some(Current { id, ttl, granted: Instant::now(), keys: 1 });
         Ok(id)
     }

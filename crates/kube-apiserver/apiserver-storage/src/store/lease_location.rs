@@ -10,7 +10,6 @@ use std::fmt;
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 
-use super::retry::with_retries;
 use super::{Error, Store, prefix_end};
 
 /// The annotation by which an API server declares that it obeys the marker. It is on the server's endpoint lease, and
@@ -130,12 +129,7 @@ async fn create(store: &Store, marker: &Marker, condition: Option<Compare>, guar
     let key = key(&store.prefix);
     let conditions = Vec::from_iter(condition.into_iter().chain([Compare::mod_revision(&*key, CompareOp::Equal, 0)]));
     let writes = Vec::from_iter(guard.into_iter().chain([TxnOp::put(key, marker.to_string(), None)]));
-    let txn = Txn::new().when(conditions).and_then(writes);
-    let written = with_retries(Error::Write, |_| {
-        let (mut kv, txn) = (store.kv(), txn.clone());
-        async move { kv.txn(txn).await }
-    });
-    written.await.map(drop)
+    store.txn(Txn::new().when(conditions).and_then(writes)).await.map(drop)
 }
 
 #[cfg(test)]

@@ -20,7 +20,6 @@ mod retry;
 mod separate;
 mod tunneled;
 mod undecryptable;
-mod unix_socket;
 mod upstream_format;
 mod watch;
 
@@ -32,7 +31,8 @@ use apiserver_model::catalog::Catalog;
 use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
 use etcd_client::{
-    Client, Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse, WatchOptions,
+    Client, Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, ResponseHeader, Txn, TxnOp,
+    TxnOpResponse, TxnResponse, WatchOptions,
 };
 use traces::Span;
 
@@ -62,7 +62,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Config {
     pub servers: Vec<String>,
     pub prefix: String,
-    /// The CA file.
     pub ca: Option<PathBuf>,
     pub identity: Option<(PathBuf, PathBuf)>,
     /// The EncryptionConfiguration file.
@@ -173,10 +172,15 @@ impl Store {
         self.client.load().kv_client().max_decoding_message_size(MAX_MESSAGE)
     }
 
+    /// Sends a transaction, and repeats it after a transient error.
+    async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
+        with_retries(Error::Write, |_| async { self.kv().txn(txn.clone()).await }).await
+    }
+
     /// The newest committed revision, by a linearizable read.
     pub async fn revision(&self) -> Result<u64, Error> {
         let answer = with_retries(Error::Read, |_| self.ask_revision()).await?;
-        answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)
+        revision_of(answer.header())
     }
 
     /// Fails with [`Error::Compacted`] if `revision` has been compacted.
@@ -209,7 +213,7 @@ impl Store {
 
     pub async fn get(&self, key: &str) -> Result<(Option<Stored>, u64), Error> {
         let mut answer = with_retries(Error::Read, |_| self.range(key, None)).await?;
-        let revision = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+        let revision = revision_of(answer.header())?;
         let mut found = answer.take_kvs().pop().map(stored);
         self.open(found.as_mut_slice()).await?;
         Ok((found, revision))
@@ -274,7 +278,7 @@ impl Store {
         let end = lease_location::range_end(&self.prefix, prefix);
         let options = GetOptions::new().with_range(end).with_limit(limit).with_revision(signed(revision));
         let mut answer = with_retries(read_error, |_| self.range(start, Some(options.clone()))).await?;
-        let seen = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+        let seen = revision_of(answer.header())?;
         let (more, count) = (answer.more(), unsigned(answer.count()));
         let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
         for stored in &mut items {
@@ -304,14 +308,8 @@ impl Store {
         self.write(key, at.into(), None, None, None).await
     }
 
-    pub async fn put(
-        &self,
-        key: &str,
-        precondition: Precondition<'_>,
-        value: &[u8],
-        ttl: Option<Duration>,
-    ) -> Result<Written, Error> {
-        self.write(key, precondition, None, Some(value), ttl).await
+    pub async fn put(&self, key: &str, at: u64, value: &[u8]) -> Result<Written, Error> {
+        self.write(key, at.into(), None, Some(value), None).await
     }
 
     /// Writes a key, or deletes it if `value` is `None`. `fence` is one more key with the revision that it must have.
@@ -331,7 +329,12 @@ impl Store {
             Some(value) => self.encryption.seal(key, value).await?,
             None => None,
         };
-        self.swap_plain(Swap { key, precondition, fence, value: sealed.as_deref().or(value), lease }).await
+        let mut written =
+            self.swap(Swap { key, precondition, fence, value: sealed.as_deref().or(value), lease }).await?;
+        if let Written::Conflict(current) = &mut written {
+            self.open(current.as_mut_slice()).await?;
+        }
+        Ok(written)
     }
 
     /// Writes a key that is not an object, and that expires unless it is announced again within `ttl`.
@@ -356,14 +359,6 @@ impl Store {
         self.kv().delete(key, None).await.map(drop).map_err(Error::Write)
     }
 
-    async fn swap_plain(&self, swap: Swap<'_>) -> Result<Written, Error> {
-        let mut written = self.swap(swap).await?;
-        if let Written::Conflict(current) = &mut written {
-            self.open(current.as_mut_slice()).await?;
-        }
-        Ok(written)
-    }
-
     async fn swap(&self, swap: Swap<'_>) -> Result<Written, Error> {
         let _span = Span::client("etcdserverpb.KV/Txn").with("key", swap.key);
         let mut tries = 0;
@@ -373,7 +368,7 @@ impl Store {
             async move { kv.txn(txn).await }
         });
         let answer = answer.await?;
-        let revision = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+        let revision = revision_of(answer.header())?;
         if answer.succeeded() {
             return Ok(Written::At(revision));
         }
@@ -500,6 +495,10 @@ fn prefix_end(prefix: &str) -> Vec<u8> {
         }
     }
     vec![0]
+}
+
+fn revision_of(header: Option<&ResponseHeader>) -> Result<u64, Error> {
+    header.map(|header| unsigned(header.revision())).ok_or(Error::Protocol)
 }
 
 fn unsigned(revision: i64) -> u64 {

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use apiserver_model::egress::Dialer;
+use apiserver_model::unix_socket;
 use etcd_client::{BalancedChannelBuilder, Client, ConnectOptions};
 use http::{Request, Response, Uri};
 use parking_lot::Mutex;
@@ -14,8 +15,6 @@ use tonic::transport::channel::Change;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt as _};
-
-use super::unix_socket;
 
 /// How long a member is skipped after a connection error, unless all others have failed too.
 const BACKOFF: Duration = Duration::from_secs(30);
@@ -27,18 +26,27 @@ pub async fn connect(servers: &[String], options: ConnectOptions, dialer: &Diale
     // The client applies the options to each endpoint and reports it here.
     let (endpoints, mut reported) = mpsc::channel(servers.len().max(1));
     let builder = Builder(balancer.clone(), endpoints);
-    let (urls, sockets): (Vec<_>, Vec<_>) = servers.iter().map(|server| unix_socket::split(server)).unzip();
+    let (urls, sockets): (Vec<_>, Vec<_>) = servers.iter().map(|server| split_socket(server)).unzip();
     let client = Client::connect_with_balanced_channel(urls, Some(options), builder).await?;
     let mut members = Vec::new();
     while let Ok(Change::Insert(_, endpoint)) = reported.try_recv() {
         let channel = match sockets[members.len()] {
-            Some(path) => unix_socket::channel(&endpoint, path.into()),
+            Some(path) => unix_socket::channel_with(&endpoint, path.into()),
             None => dialer.channel(&endpoint),
         };
         members.push(Member { channel, failed: Mutex::default() });
     }
     balancer.members.get_or_init(|| members);
     Ok(client)
+}
+
+/// Returns the URL to use in requests, and the path if the server is `unix://PATH`, or `unixs://PATH` with TLS.
+pub fn split_socket(server: &str) -> (&str, Option<&str>) {
+    match server.split_once("://") {
+        Some(("unix", path)) => ("http://localhost", Some(path)),
+        Some(("unixs", path)) => ("https://localhost", Some(path)),
+        _ => (server, None),
+    }
 }
 
 struct Builder(Arc<RoundRobin>, Endpoints);

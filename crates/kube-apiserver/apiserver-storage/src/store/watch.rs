@@ -110,7 +110,6 @@ impl Changes {
         }
     }
 
-    /// Requests a progress notification.
     pub(super) async fn request_progress(&mut self) -> Result<(), WatchEnd> {
         self.stream.request_progress().await.map_err(|e| WatchEnd::Failed(Error::Watch(e)))
     }

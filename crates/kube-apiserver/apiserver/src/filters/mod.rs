@@ -74,8 +74,7 @@ fn without_body(response: Response<ResponseBody>) -> Response<ResponseBody> {
     if let Some(length) = body.size_hint().exact() {
         head.headers.insert(http::header::CONTENT_LENGTH, http::HeaderValue::from(length));
     }
-    let empty = http_body_util::Empty::new().map_err(|never: std::convert::Infallible| match never {});
-    Response::from_parts(head, empty.boxed_unsync())
+    Response::from_parts(head, http_body_util::Empty::new().map_err(|never| match never {}).boxed_unsync())
 }
 
 /// A long response keeps its seat while it is sent, and is aborted at the request's deadline.
@@ -395,7 +394,7 @@ impl Chain {
 
     /// Returns the request's timeout. A client can shorten the server's, but not extend it.
     fn timeout(&self, request: &Request) -> Duration {
-        let most = self.api.config.request_timeout;
+        let most = self.api.config.flags.request_timeout;
         asked_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
     }
 

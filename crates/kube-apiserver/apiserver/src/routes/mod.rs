@@ -119,7 +119,7 @@ fn found(value: Option<Value>) -> Reply {
 fn openid(api: &Api) -> Value {
     let issuer = &api.tokens.issuers()[0];
     let here = || format!("https://{}/openid/v1/jwks", api.config.external);
-    let jwks = api.config.accounts.jwks_uri.clone().unwrap_or_else(here);
+    let jwks = api.config.flags.accounts.jwks_uri.clone().unwrap_or_else(here);
     json!({
         "issuer": issuer,
         "jwks_uri": jwks,

@@ -33,7 +33,7 @@ pub fn statusz(api: &Api, request: &Request) -> Result<Reply, ApiError> {
 }
 
 pub fn flagz(api: &Api, request: &Request) -> Result<Reply, ApiError> {
-    page(request, "Flagz", json!({"flags": api.config.flags}), &flags_text(&api.config.flags))
+    page(request, "Flagz", json!({"flags": api.config.flags.texts}), &flags_text(&api.config.flags.texts))
 }
 
 fn status_text(version: features::Version, started: Timestamp, up: i64) -> String {

@@ -99,7 +99,7 @@ async fn accept(
     let queues = Arc::new(Queues { reads: Pacer::new(), heartbeats: Heartbeats::default() });
     let open = TaskTracker::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
-    let keeps_listening = chain.api.config.shutdown_send_retry_after;
+    let keeps_listening = chain.api.config.flags.shutdown_send_retry_after;
     let mut drained = std::pin::pin!(drain(&stop, &open, grace_period));
     for attempt in 1_u64.. {
         if attempt.is_multiple_of(ACCEPT_BATCH) {
@@ -194,7 +194,8 @@ impl Peer {
     }
 
     async fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
-        let may_ask = chain.api.config.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
+        let may_ask =
+            chain.api.config.flags.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
         let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?);
         Box::pin(expired::confirmed_node(&*chain.api, user, expired_at)).await
     }
@@ -244,7 +245,7 @@ async fn connection(
     closing: CancellationToken,
     is_late: bool,
 ) -> Option<BoxFuture<'static, ()>> {
-    if chain.api.config.tls.disable_http2_serving
+    if chain.api.config.flags.tls.disable_http2_serving
         && closing.run_until_cancelled(is_http1(&mut stream)).await != Some(true)
     {
         return None;
@@ -260,7 +261,7 @@ async fn connection(
         let (chain, peer, caller, queues) = (chain.clone(), peer.clone(), caller.clone(), queues.clone());
         caller.note_request();
         let is_http2 = request.version() == http::Version::HTTP_2;
-        if is_late || is_http2 && rand::random_bool(chain.api.config.goaway_chance) {
+        if is_late || is_http2 && rand::random_bool(chain.api.config.flags.goaway_chance) {
             by_chance.cancel();
         }
         // Boxed, so that a watch does not keep the memory of its request.
@@ -269,7 +270,7 @@ async fn connection(
             if let Some(refusal) = daemon::framing::refusal(&request) {
                 return Ok(refusal.map(reply::at_once));
             }
-            let browser_headers = &chain.api.config.browser_headers;
+            let browser_headers = &chain.api.config.flags.browser_headers;
             let origin = browser_headers.allowed_origin(request.headers());
             if let Some(mut response) = early_response(&request, is_late, origin.is_some()) {
                 browser_headers.add(response.headers_mut(), origin);

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use api::{ApiError, names};
 use apiserver_model::authz::{Attributes, Decision};
-use apiserver_model::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User};
+use apiserver_model::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User, service_account_groups};
 use apiserver_request::request::Request;
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
@@ -127,7 +127,7 @@ fn account(user: &str) -> Option<(&str, &str)> {
 fn complete(mut user: User) -> User {
     let account = account(&user.name);
     if let Some((namespace, _)) = account.filter(|_| user.groups.is_empty()) {
-        user.groups = vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
+        user.groups = service_account_groups(namespace);
     }
     let group = if user.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
     if !user.in_group(group) && !user.in_group(UNAUTHENTICATED) {

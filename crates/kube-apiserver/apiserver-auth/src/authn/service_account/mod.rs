@@ -296,24 +296,6 @@ impl Tokens {
         names
     }
 
-    /// Signs with the local key, and fails if there is none. Returns the token and its ID.
-    pub fn sign(
-        &self,
-        private: Private,
-        audiences: Vec<String>,
-        now: Timestamp,
-        seconds: i64,
-    ) -> Result<(String, String), Error> {
-        let Signer::Local(key) = &self.signer else {
-            return Err(Error::Refused("there is no local signing key".to_owned()));
-        };
-        let claims = self.claims(private, audiences, now, seconds);
-        let key = key.load();
-        let json = serde_json::to_vec(&claims).map_err(|error| Error::Sign(error.into()))?;
-        let token = key.key.sign(Some(&key.kid), &json);
-        Ok((token.map_err(|error| Error::Sign(ErrorKind::Signing(error.to_string()).into()))?, claims.jti))
-    }
-
     /// Signs with the local key or the external signer. Returns the token and its ID.
     pub async fn issue(
         &self,
@@ -322,11 +304,20 @@ impl Tokens {
         now: Timestamp,
         seconds: i64,
     ) -> Result<(String, String), Error> {
-        let Signer::External(signer) = &self.signer else { return self.sign(private, audiences, now, seconds) };
         let claims = self.claims(private, audiences, now, seconds);
         let json = serde_json::to_vec(&claims).map_err(|error| Error::Sign(error.into()))?;
-        let token = signer.sign(&json).boxed().await;
-        Ok((token.map_err(|error| Error::Refused(format!("failed to generate token: {error:#}")))?, claims.jti))
+        let token = match &self.signer {
+            Signer::Local(key) => {
+                let key = key.load();
+                let token = key.key.sign(Some(&key.kid), &json);
+                token.map_err(|error| Error::Sign(ErrorKind::Signing(error.to_string()).into()))?
+            }
+            Signer::External(signer) => {
+                let token = signer.sign(&json).boxed().await;
+                token.map_err(|error| Error::Refused(format!("failed to generate token: {error:#}")))?
+            }
+        };
+        Ok((token, claims.jti))
     }
 
     fn claims(&self, private: Private, audiences: Vec<String>, now: Timestamp, seconds: i64) -> Claims {

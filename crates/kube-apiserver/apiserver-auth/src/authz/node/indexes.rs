@@ -5,10 +5,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use apiserver_model::object::text;
 use apiserver_storage::cache::{Cache, Entry};
 use parking_lot::Mutex;
 
-use super::references::{self, References, text};
+use super::references::{self, References};
 
 /// An index is cleaned when it has twice its useful size, plus this many entries.
 const SLACK: usize = 64;
@@ -102,7 +103,7 @@ impl VolumesByClaim {
         });
         for entry in changed {
             let claim = &entry.value()["spec"]["claimRef"];
-            self.pairs.insert((format!("{}/{}", text(claim, "namespace"), text(claim, "name")), entry.name().into()));
+            self.pairs.insert((format!("{}/{}", text(&claim["namespace"]), text(&claim["name"])), entry.name().into()));
         }
     }
 }

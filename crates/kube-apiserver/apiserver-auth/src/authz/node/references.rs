@@ -1,5 +1,6 @@
 //! Finds the objects that pods and volumes refer to.
 
+use apiserver_model::object::{items, text};
 use apiserver_storage::cache::Entry;
 use serde_json::Value;
 use skim::{Fields, Skim};
@@ -70,30 +71,31 @@ fn letter(resource: &str) -> Option<char> {
 fn visit(pod: &Value, mut add: impl FnMut(&str, &Value)) {
     let (spec, status) = (&pod["spec"], &pod["status"]);
     add("serviceaccounts", &spec["serviceAccountName"]);
-    list(spec, "imagePullSecrets").for_each(|secret| add("secrets", &secret["name"]));
-    for container in ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|it| list(spec, it)) {
-        for source in list(container, "envFrom") {
+    items(&spec["imagePullSecrets"]).for_each(|secret| add("secrets", &secret["name"]));
+    for container in ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|it| items(&spec[it]))
+    {
+        for source in items(&container["envFrom"]) {
             add("secrets", &source["secretRef"]["name"]);
             add("configmaps", &source["configMapRef"]["name"]);
         }
-        for variable in list(container, "env") {
+        for variable in items(&container["env"]) {
             add("secrets", &variable["valueFrom"]["secretKeyRef"]["name"]);
             add("configmaps", &variable["valueFrom"]["configMapKeyRef"]["name"]);
         }
     }
-    for volume in list(spec, "volumes") {
+    for volume in items(&spec["volumes"]) {
         add("configmaps", &volume["configMap"]["name"]);
         add(PVCS, &volume["persistentVolumeClaim"]["claimName"]);
         if !volume["ephemeral"].is_null() {
-            add(PVCS, &format!("{}-{}", text(&pod["metadata"], "name"), text(volume, "name")).into());
+            add(PVCS, &format!("{}-{}", text(&pod["metadata"]["name"]), text(&volume["name"])).into());
         }
-        for source in list(&volume["projected"], "sources") {
+        for source in items(&volume["projected"]["sources"]) {
             add("secrets", &source["secret"]["name"]);
             add("configmaps", &source["configMap"]["name"]);
         }
         volume_secrets(volume, "").filter(|(namespace, _)| namespace.is_empty()).for_each(|(_, it)| add("secrets", it));
     }
-    let claims = list(spec, "resourceClaims").chain(list(status, "resourceClaimStatuses"));
+    let claims = items(&spec["resourceClaims"]).chain(items(&status["resourceClaimStatuses"]));
     for claim in claims.chain([&status["extendedResourceClaimStatus"]]) {
         add("resourceclaims", &claim["resourceClaimName"]);
     }
@@ -111,14 +113,6 @@ pub fn volume_secrets<'a>(volume: &'a Value, default_namespace: &'a str) -> impl
         let namespace = source["secretNamespace"].as_str().unwrap_or(default_namespace);
         references.into_iter().chain([(namespace, &source["secretName"])])
     })
-}
-
-fn list<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    value[field].as_array().into_iter().flatten()
-}
-
-pub fn text<'a>(value: &'a Value, field: &str) -> &'a str {
-    value[field].as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

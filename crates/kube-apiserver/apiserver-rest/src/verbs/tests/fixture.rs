@@ -201,6 +201,10 @@ impl AdmissionChain for CheckedChain<'_> {
         self.1.authorize_create(request)
     }
 
+    fn authorize_fields(&self, write: Write<'_>, new: &Value) -> Result<(), ApiError> {
+        self.1.authorize_fields(write, new)
+    }
+
     fn type_check(&self, kind: &Kind, new: &mut Draft) {
         self.1.type_check(kind, new);
     }
@@ -298,5 +302,13 @@ impl AdmissionContext for Fixture {
 
     fn pod_security_metrics(&self) -> &PodSecurityMetrics {
         &self.metrics.1
+    }
+
+    fn create_namespace(&self, _name: String) -> Verdict<'_> {
+        unreachable!("these tests do not enable NamespaceAutoProvision")
+    }
+
+    fn aggregated_resource(&self, _kind: &schema::Gvk) -> Option<(String, bool)> {
+        None
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use api::{ApiError, meta};
 use apiserver_model::options::Deletion;
-use apiserver_model::user::User;
 use apiserver_request::request::Writer;
 use apiserver_storage::cache::Entry;
 use futures::future::BoxFuture;
@@ -143,16 +142,12 @@ async fn claim(api: &dyn WriteContext, address: IpAddr, service: &Value) -> Resu
         "metadata": {"name": address.to_string(), "labels": {FAMILY: families::of(address), MANAGED_BY: MANAGER}},
         "spec": {"parentRef": {"resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)}},
     });
-    let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
-    match Box::pin(create::new_object(api, kind, &on_own_account(&user), object)).await {
+    let kind = api.kind("networking.k8s.io", "v1", "ipaddresses");
+    match Box::pin(create::new_object(api, kind, &Writer::loopback(), object)).await {
         Ok(_) => Ok(()),
         Err(error) if error.reason() == "AlreadyExists" => Err(Error::Taken),
         Err(error) => Err(Error::Api(error)),
     }
-}
-
-fn on_own_account(user: &User) -> Writer<'_> {
-    Writer { user, now: Timestamp::now(), dry_run: false, request: None }
 }
 
 /// Releases addresses. Failures are left to the next repair.
@@ -163,9 +158,8 @@ pub async fn release(api: &dyn WriteContext, addresses: &[IpAddr]) {
 }
 
 async fn release_one(api: &dyn WriteContext, address: &str, uid: Option<String>) {
-    let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
-    let gone =
-        delete::one(api, kind, &on_own_account(&user), "", address, &Deletion { uid, ..Deletion::default() }).await;
+    let kind = api.kind("networking.k8s.io", "v1", "ipaddresses");
+    let gone = delete::one(api, kind, &Writer::loopback(), "", address, &Deletion { uid, ..Deletion::default() }).await;
     if let Some(error) = gone.err().filter(|error| !matches!(error.code(), 404 | 409)) {
         tracing::warn!(address, %error, "failed to release ClusterIP: cannot delete its IPAddress object");
     }

@@ -44,7 +44,7 @@ struct Key {
 
 impl Key {
     async fn write(&self, revision: u64) -> Result<Written, Error> {
-        self.store.put(&self.name, revision.into(), self.own.as_bytes(), None).await
+        self.store.put(&self.name, revision, self.own.as_bytes()).await
     }
 
     async fn take(&self, wanted: &Sender<()>) -> Result<u64, Error> {

@@ -44,7 +44,7 @@ impl Snapshot {
             return Ok(true);
         }
         let value = changed.encode(&uuid::Uuid::new_v4().to_string());
-        Ok(matches!(api.store().put(&self.key, self.revision.into(), &value, None).await?, Written::At(_)))
+        Ok(matches!(api.store().put(&self.key, self.revision, &value).await?, Written::At(_)))
     }
 }
 

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apiserver_model::unix_socket;
 use http::uri::PathAndQuery;
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use prost::Message;
 use ring::hkdf::{HKDF_SHA256, Prk};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use zeroize::Zeroizing;
 
 use super::cipher::{Cipher, random};
@@ -115,11 +115,7 @@ impl Kms {
     /// A `socket` of the form `/@name` is an abstract socket.
     pub fn new(socket: &str, timeout: Duration) -> Arc<Self> {
         let socket = socket.strip_prefix("/@").map_or(socket.to_owned(), |name| format!("\0{name}"));
-        let dial = tower::service_fn(move |_: http::Uri| {
-            let socket = socket.clone();
-            async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
-        });
-        let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial);
+        let channel = unix_socket::channel(socket.into());
         let poll_state = PollState { poll_at: Instant::now(), failure: String::new() }.into();
         let last_error = Mutex::new(Some("the KMS plugin has not responded yet".to_owned()));
         let this = Arc::new(Self {
