@@ -76,7 +76,7 @@ async fn mutating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, o: &mu
     plugins
         .run(NamespaceAutoProvision, namespace_exists::provision(a, o.object, |name| api.create_namespace(name)))
         .await?;
-    plugins.run(NamespaceLifecycle, namespace_lifecycle::open_at(a, o.object)).await?;
+    plugins.run(NamespaceLifecycle, namespace_lifecycle::active_revision(a, o.object)).await?;
     if plugins.run(LimitRanger, limit_ranger::apply_defaults(a, o.object)).await? {
         o.changed = Changed::Anything;
     }
@@ -172,23 +172,23 @@ pub fn mutate<'a>(
     a: Attributes<'a>,
     object: &'a mut Value,
 ) -> BoxFuture<'a, Result<Changed, ApiError>> {
-    Box::pin(
-        async move { api.admission_metrics().measure(None, Step::Admit, a.operation, changes(api, &a, object)).await },
-    )
+    Box::pin(async move {
+        api.admission_metrics().measure(None, Step::Admit, a.operation, run_mutating(api, &a, object)).await
+    })
 }
 
-async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<Changed, ApiError> {
+async fn run_mutating(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<Changed, ApiError> {
     let mut edited = Edited { object, changed: Changed::Nothing };
     mutating_plugins(api, a, &mut edited).await?;
-    let Some(mut asking) = DynamicAdmission::of(api, *a, edited.object).await? else { return Ok(edited.changed) };
-    if !Box::pin(asking.mutate(edited.object)).await? {
+    let Some(mut dynamic) = DynamicAdmission::of(api, *a, edited.object).await? else { return Ok(edited.changed) };
+    if !Box::pin(dynamic.mutate(edited.object)).await? {
         return Ok(edited.changed);
     }
     // A container that a webhook added needs the plugins' defaults too.
     let before = edited.object.clone();
     mutating_plugins(api, a, &mut edited).await?;
     let differs = before != *edited.object;
-    Box::pin(asking.reinvoke(edited.object, differs)).await.map(|()| Changed::Anything)
+    Box::pin(dynamic.reinvoke(edited.object, differs)).await.map(|()| Changed::Anything)
 }
 
 /// Checks the permissions that parts of a ResourceClaim's status require. Other writes pass.
@@ -209,7 +209,7 @@ pub fn validate<'a>(
             custom_warnings::warn(&a, object);
             escalation::check(api.authorizer(), a.kind, a.writer, a.old, object)?;
             match DynamicAdmission::of(api, a, object).await? {
-                Some(asking) => Box::pin(asking.validate(Some(object))).await,
+                Some(dynamic) => Box::pin(dynamic.validate(Some(object))).await,
                 None => Ok(()),
             }
         };
@@ -244,7 +244,7 @@ pub fn delete<'a>(
             plugins.run(NodeRestriction, node_restriction::check(&attributes, old)).await?;
             validating_plugins(api, &attributes, old).await?;
             match DynamicAdmission::of(api, attributes, old).await? {
-                Some(mut asking) => Box::pin(asking.delete()).await,
+                Some(mut dynamic) => Box::pin(dynamic.delete()).await,
                 None => Ok(()),
             }
         };
@@ -253,24 +253,26 @@ pub fn delete<'a>(
 }
 
 /// Admits a POST to a subresource. A terminating namespace rejects it, and `kubectl drain` retries on that error.
-pub async fn posted(
+pub async fn admit_subresource_post(
     api: &dyn AdmissionContext,
     kind: &Kind,
     info: &RequestInfo,
     writer: &Writer<'_>,
 ) -> Result<(), ApiError> {
     let target = json!({"metadata": {"namespace": info.namespace, "name": info.name}});
-    open_namespace(&attributes(api, kind, writer, Operation::Create, &info.subresource, None), &target).await.map(drop)
+    active_namespace(&attributes(api, kind, writer, Operation::Create, &info.subresource, None), &target)
+        .await
+        .map(drop)
 }
 
 /// Returns the revision at which the namespace of a new object was last seen to be active, or `None` if the create does
 /// not depend on a namespace.
-pub async fn open_namespace(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
-    if a.is_on(NamespaceLifecycle) { namespace_lifecycle::open_at(a, object).await } else { Ok(None) }
+pub async fn active_namespace(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
+    if a.is_on(NamespaceLifecycle) { namespace_lifecycle::active_revision(a, object).await } else { Ok(None) }
 }
 
 /// Admits a TokenRequest, restricting the tokens that a kubelet may request.
-pub fn token(
+pub fn admit_token(
     api: &dyn AdmissionContext,
     kind: &Kind,
     writer: &Writer<'_>,
@@ -282,7 +284,7 @@ pub fn token(
 }
 
 /// Lets plugins change what is posted to `pods/binding`.
-pub async fn binding(api: &dyn AdmissionContext, binding: &mut Value) -> Result<(), ApiError> {
+pub async fn admit_binding(api: &dyn AdmissionContext, binding: &mut Value) -> Result<(), ApiError> {
     if !api.admission_flags().is_enabled(PodTopologyLabels) {
         return Ok(());
     }

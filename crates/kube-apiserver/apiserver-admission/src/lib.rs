@@ -1,6 +1,6 @@
 //! Admission control for the API server: built-in plugins, webhooks, policies and quota.
 //!
-//! It may depend on the model, request, storage and auth layers. Plugins implement `plugin::Plugin`.
+//! It may depend on the model, request, storage and auth layers.
 
 pub mod chain;
 pub mod config;

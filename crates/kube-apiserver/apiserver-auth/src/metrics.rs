@@ -3,14 +3,14 @@
 use std::time::Instant;
 
 use apiserver_model::authz::Decision;
-use apiserver_model::metrics::{Counters, Histograms, histograms, plain};
+use apiserver_model::metrics::{Counters, Histograms, family, histograms};
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 const HOUR: f64 = 3600.0;
-const LIVES_IN_HOURS: [f64; 14] =
+const EXPIRY_BUCKETS_HOURS: [f64; 14] =
     [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
-const DOUBLING: &[f64] =
+const LATENCY_BUCKETS: &[f64] =
     &[0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192, 16.384];
 
 pub struct AuthMetrics {
@@ -23,12 +23,12 @@ pub struct AuthMetrics {
 
 impl AuthMetrics {
     pub fn register(r: &mut Registry) -> Self {
-        let certificates = Histogram::new(LIVES_IN_HOURS.map(|hours| hours * HOUR));
+        let certificates = Histogram::new(EXPIRY_BUCKETS_HOURS.map(|hours| hours * HOUR));
         let help = "Remaining lifetime in seconds of the client certificates used in requests";
         r.register("apiserver_client_certificate_expiration_seconds", help, certificates.clone());
         Self {
             certificates,
-            authorized: plain(r, "authorization_attempts", "Number of authorization decisions, by result", ["result"]),
+            authorized: family(r, "authorization_attempts", "Number of authorization decisions, by result", ["result"]),
             impersonations: Attempts::register(r, "attempts", "Impersonation attempts, by mode and decision"),
             impersonation_checks: Attempts::register(
                 r,
@@ -60,13 +60,13 @@ pub struct Attempts {
 impl Attempts {
     fn register(r: &mut Registry, name: &str, help: &str) -> Self {
         let (name, names) = (format!("apiserver_impersonation_{name}"), ["mode", "decision"]);
-        let duration = histograms(r, &format!("{name}_duration_seconds"), help, names, DOUBLING);
-        Self { count: plain(r, &name, help, names), duration }
+        let duration = histograms(r, &format!("{name}_duration_seconds"), help, names, LATENCY_BUCKETS);
+        Self { count: family(r, &name, help, names), duration }
     }
 
-    pub fn note(&self, mode: &'static str, is_allowed: bool, begun: Instant) {
+    pub fn record(&self, mode: &'static str, is_allowed: bool, start: Instant) {
         let values = || [mode.into(), if is_allowed { "allowed" } else { "denied" }.into()];
         self.count.of(values()).inc();
-        self.duration.of(values()).observe(begun.elapsed().as_secs_f64());
+        self.duration.of(values()).observe(start.elapsed().as_secs_f64());
     }
 }

@@ -29,7 +29,7 @@ pub fn openapi_v3_document(catalog: &Catalog, request: &Request, path: &str) -> 
     let Some(found) = catalog.documents.packed_v3(catalog).1.get(path) else { return Reply::not_found() };
     let is_packed = request.accept.gzip && !request.accept.pretty;
     let payload = || if is_packed { joined(found.gzip.clone(), b"") } else { Payload::Bytes(found.json()) };
-    let reply = tagged(request, &found.hash, request.query.filled("hash"), payload);
+    let reply = tagged(request, &found.hash, request.query.non_empty("hash"), payload);
     if is_packed && reply.code == StatusCode::OK {
         let reply = reply.with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         return reply.with(header::VARY, HeaderValue::from_static("Accept-Encoding"));
@@ -43,7 +43,7 @@ pub fn openapi_v2(aggregated: &aggregation::Aggregated, catalog: &Catalog, reque
     let accept = request.header("accept");
     let protobuf = accept.contains("proto-openapi.spec.v2@v1.0+protobuf")
         || accept.contains("proto-openapi.spec.v2.v1.0+protobuf");
-    let others = aggregated.versions().remotes().filter_map(|remote| remote.known().openapi_v2.clone()).collect();
+    let others = aggregated.versions().remotes().filter_map(|remote| remote.state().openapi_v2.clone()).collect();
     let v2 = catalog.documents.openapi_v2(others);
     let made = v2.pieces(&catalog.table, protobuf);
     // Like every JSON response, it ends with a line break.

@@ -66,7 +66,7 @@ pub fn handle<'a>(
         let (attributes, decision) = authorize(authorizer, request, &info.namespace, "").await;
         decision
             .enforce(&request.user, &attributes)
-            .inspect_err(|_| request.audit(|event| event.decided(&decision)))?;
+            .inspect_err(|_| request.audit(|event| event.record_decision(&decision)))?;
         let recorder = enabled(recorder)?;
         if !content::is_tracked(kind) {
             return Err(ApiError::bad_request(format!("no history is kept for {}", kind.row.group_resource())));
@@ -104,7 +104,7 @@ async fn authorize(
 ) -> (Attributes, Decision) {
     let attributes =
         Attributes { namespace: namespace.into(), subresource: subresource.into(), ..Attributes::from(&request.info) };
-    let decision = authorizer.ask(&request.user, &attributes).await;
+    let decision = authorizer.decide_async(&request.user, &attributes).await;
     (attributes, decision)
 }
 

@@ -1,6 +1,6 @@
 //! The history's metrics.
 
-use apiserver_model::metrics::{Counters, plain};
+use apiserver_model::metrics::{Counters, family};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -19,7 +19,7 @@ impl Metrics {
             let help = "Size of the object history when this server last wrote to it";
             registry.register("apiserver_history_size_bytes", help, size.clone());
             let help = "Number of object changes that this server recorded or dropped";
-            Self { changes: plain(registry, "apiserver_history_changes", help, ["result"]), evicted, size }
+            Self { changes: family(registry, "apiserver_history_changes", help, ["result"]), evicted, size }
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use apiserver_model::object::{self, EventType};
 use apiserver_storage::cache::Entry;
-use apiserver_storage::objects::MAX_OBJECT;
+use apiserver_storage::objects::MAX_OBJECT_BYTES;
 use apiserver_storage::store::{Error, HistoryStore, SegmentWrite};
 use bytes::Bytes;
 
@@ -159,7 +159,7 @@ impl Writer {
                 };
                 let key = key::format(stream, &id);
                 let result = match store.encrypt(&key, plain).await {
-                    Ok(value) if value.len() > MAX_OBJECT => "too_large",
+                    Ok(value) if value.len() > MAX_OBJECT_BYTES => "too_large",
                     Ok(value) => {
                         self.rate.charge(stream, id.size);
                         index.insert(stream, id);

@@ -67,12 +67,12 @@ impl Attributes {
         Self { version: version.to_owned(), ..self }
     }
 
-    pub fn selects(&self, field: &str, value: &str) -> bool {
+    pub fn requires_field(&self, field: &str, value: &str) -> bool {
         self.fields.iter().any(|(known, wanted)| known == field && wanted == value)
     }
 
     /// Returns upstream's Forbidden message for these attributes.
-    pub fn refusal(&self, user: &User) -> String {
+    pub fn forbidden_message(&self, user: &User) -> String {
         let user = &user.name;
         if !self.is_resource {
             return format!("User {user:?} cannot {} path {:?}", self.verb, self.path);
@@ -104,16 +104,16 @@ impl Decision {
     }
 
     /// Returns upstream's 403 error unless the request is allowed.
-    pub fn enforce(&self, user: &User, asked: &Attributes) -> Result<(), ApiError> {
+    pub fn enforce(&self, user: &User, attrs: &Attributes) -> Result<(), ApiError> {
         if self.allowed {
             return Ok(());
         }
-        let mut words = asked.refusal(user);
+        let mut words = attrs.forbidden_message(user);
         if !self.reason.is_empty() {
             words = format!("{words}: {}", self.reason);
         }
-        let gr = GroupResource { group: &asked.group, resource: &asked.resource };
-        Err(ApiError::forbidden(gr, &asked.name, &words))
+        let gr = GroupResource { group: &attrs.group, resource: &attrs.resource };
+        Err(ApiError::forbidden(gr, &attrs.name, &words))
     }
 }
 

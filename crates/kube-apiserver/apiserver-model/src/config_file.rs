@@ -15,14 +15,14 @@ use crate::metrics::{Reloads, sha256};
 pub const VERSIONS: &[&str] =
     &["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
 
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub trait Configuration: Send + Sync + 'static {
     /// The name of the configuration in metric names.
     const SUBJECT: &str;
 
     /// Checks that the services the value depends on are available. A new value takes effect only once they are.
-    fn works(&self) -> impl Future<Output = Result<(), String>> + Send {
+    fn check_dependencies(&self) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
 }
@@ -43,7 +43,7 @@ impl<T: Configuration> Reloadable<T> {
         let watch = Watch::new([path]).with_context(|| format!("cannot watch {}", path.display()))?;
         let (seen, reloads) = (digest(path), metrics.register(|all| Reloads::register(all, T::SUBJECT)));
         let this = Self::fixed(make(path).with_context(|| path.display().to_string())?);
-        reloads.uses(&seen);
+        reloads.set_active_digest(&seen);
         let follower = Reloader { path: path.to_owned(), seen, reloads, current: Arc::downgrade(&this.0) };
         tokio::spawn(follower.run(watch, make));
         Ok(this)
@@ -69,15 +69,15 @@ impl<T: Configuration> Reloader<T> {
         loop {
             tokio::select! {
                 changed = watch.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(RETRY), if waiting.is_some() => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if waiting.is_some() => {}
             }
             let (Some(current), now) = (self.current.upgrade(), digest(&self.path)) else { return };
             let is_new = std::mem::replace(&mut self.seen, now.clone()) != now;
             if is_new {
-                waiting = make(&self.path).inspect_err(|error| self.refused(&format!("{error:#}"))).ok();
+                waiting = make(&self.path).inspect_err(|error| self.record_rejection(&format!("{error:#}"))).ok();
             }
             let Some(next) = waiting.take() else { continue };
-            match next.works().await {
+            match next.check_dependencies().await {
                 // The file has changed again during the check.
                 Ok(()) if digest(&self.path) != now => waiting = Some(next),
                 Ok(()) => {
@@ -86,14 +86,14 @@ impl<T: Configuration> Reloader<T> {
                     tracing::info!(file = %self.path.display(), "reloaded configuration file");
                 }
                 Err(error) => {
-                    is_new.then(|| self.refused(&error));
+                    is_new.then(|| self.record_rejection(&error));
                     waiting = Some(next);
                 }
             }
         }
     }
 
-    fn refused(&self, error: &str) {
+    fn record_rejection(&self, error: &str) {
         self.reloads.failed();
         tracing::error!(
             file = %self.path.display(),

@@ -11,7 +11,7 @@ pub fn compile(list: &Option<Vec<MatchCondition>>, scope: Scope) -> Result<Vec<E
 
 /// Compiles an expression from a configuration file, with the single variable `name`. If the variable's OpenAPI
 /// `definition` is given, a misspelt field is rejected here instead of failing every request.
-pub fn about(
+pub fn compile_with_variable(
     name: &'static str,
     definition: Option<&str>,
     text: &str,
@@ -26,18 +26,18 @@ pub fn about(
 }
 
 /// Returns whether all conditions are true. One false condition decides the result, even if others fail.
-pub fn hold(conditions: &[Expression], variables: &Variables) -> Result<bool, String> {
-    let (mut hold, mut errors) = (true, Vec::new());
+pub fn all_true(conditions: &[Expression], variables: &Variables) -> Result<bool, String> {
+    let (mut all_true, mut errors) = (true, Vec::new());
     for condition in conditions {
         match condition.holds(variables) {
-            Ok(answer) => hold &= answer,
+            Ok(answer) => all_true &= answer,
             Err(error) => errors.push(error.to_string()),
         }
     }
     match &errors[..] {
-        [one] if hold => Err(one.clone()),
-        [_, ..] if hold => Err(format!("[{}]", errors.join(", "))),
-        _ => Ok(hold),
+        [one] if all_true => Err(one.clone()),
+        [_, ..] if all_true => Err(format!("[{}]", errors.join(", "))),
+        _ => Ok(all_true),
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
             let condition = |text: &&str| MatchCondition { name: "c".to_owned(), expression: (*text).to_owned() };
             let list = Some(texts.iter().map(condition).collect());
             let conditions = compile(&list, Scope::default()).expect("they compile");
-            assert_eq!(hold(&conditions, &variables).map_err(drop), expected, "{texts:?}");
+            assert_eq!(all_true(&conditions, &variables).map_err(drop), expected, "{texts:?}");
         };
         check(&[], Ok(true));
         check(&["object.a == 1", "object.a < 2"], Ok(true));

@@ -24,9 +24,13 @@ pub fn encode(object: &Value) -> Vec<u8> {
     out.extend_from_slice(b",\"apiVersion\":");
     write(&mut out, object.get("apiVersion").unwrap_or(&Value::String(String::new())));
     out.extend_from_slice(b",\"metadata\":{");
-    members(&mut out, kept_metadata(object), true);
+    write_members(&mut out, stored_metadata(object), true);
     out.push(b'}');
-    members(&mut out, object.iter().filter(|(k, _)| !matches!(k.as_str(), "kind" | "apiVersion" | "metadata")), false);
+    write_members(
+        &mut out,
+        object.iter().filter(|(k, _)| !matches!(k.as_str(), "kind" | "apiVersion" | "metadata")),
+        false,
+    );
     out.push(b'}');
     // Upstream's server returns this data as it is stored, and its controllers compare the bytes.
     if out.starts_with(b"{\"kind\":\"ControllerRevision\"") {
@@ -36,7 +40,7 @@ pub fn encode(object: &Value) -> Vec<u8> {
 }
 
 /// Returns the metadata fields that are stored.
-fn kept_metadata(object: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
+fn stored_metadata(object: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
     let metadata = object.get("metadata").and_then(Value::as_object);
     metadata.into_iter().flatten().filter(|(k, v)| *k != "resourceVersion" && *k != "selfLink" && !v.is_null())
 }
@@ -61,8 +65,8 @@ pub fn copy_fields(object: &Value, is_wanted: fn(&str) -> bool) -> Value {
 /// Returns whether two objects have the same stored form.
 pub fn is_same(one: &Value, other: &Value) -> bool {
     let (Some(one), Some(other)) = (one.as_object(), other.as_object()) else { return one == other };
-    kept_metadata(one).count() == kept_metadata(other).count()
-        && kept_metadata(one).all(|(name, value)| other.get("metadata").and_then(|m| m.get(name)) == Some(value))
+    stored_metadata(one).count() == stored_metadata(other).count()
+        && stored_metadata(one).all(|(name, value)| other.get("metadata").and_then(|m| m.get(name)) == Some(value))
         && one.len() == other.len()
         && one.iter().filter(|(name, _)| *name != "metadata").all(|(name, value)| other.get(name) == Some(value))
 }
@@ -72,7 +76,7 @@ pub fn type_meta(row: &Resource) -> String {
     format!("{{\"kind\":\"{}\",\"apiVersion\":\"{}\",", row.kind, row.api_version())
 }
 
-fn members<'a>(out: &mut Vec<u8>, members: impl Iterator<Item = (&'a String, &'a Value)>, mut first: bool) {
+fn write_members<'a>(out: &mut Vec<u8>, members: impl Iterator<Item = (&'a String, &'a Value)>, mut first: bool) {
     for (key, value) in members {
         if !std::mem::take(&mut first) {
             out.push(b',');
@@ -111,7 +115,7 @@ pub fn metadata(served: &[u8]) -> Range<usize> {
     brace..brace + rest.byte_offset()
 }
 
-/// The served bytes of a decoded object. One that a dry run made has no resourceVersion.
+/// Encodes an object for a response. The result of a dry run has no resourceVersion.
 pub fn served(object: &Value) -> Bytes {
     match api::meta::resource_version(object).parse() {
         Ok(revision) => with_revision(&encode(object), revision),
@@ -119,7 +123,7 @@ pub fn served(object: &Value) -> Bytes {
     }
 }
 
-/// The served bytes of a stored object.
+/// Inserts the resourceVersion into stored bytes, which gives the served form.
 pub fn with_revision(stored: &[u8], revision: u64) -> Bytes {
     let mut out = BytesMut::new();
     splice(&mut out, stored, revision);
@@ -170,7 +174,7 @@ impl EventType {
 
 pub const FRAME_TAIL: &[u8] = b"}\n";
 
-/// One watch frame and, as a slice of the same memory, the object in it.
+/// Returns a watch frame, and the object in it as a slice of the same memory.
 pub fn frame(kind: EventType, stored: &[u8], revision: u64) -> (Bytes, Bytes) {
     let mut out = BytesMut::with_capacity(stored.len() + 80);
     out.put_slice(kind.head());
@@ -240,16 +244,16 @@ pub fn strings(list: &Value) -> Vec<String> {
 pub const MAX_DEPTH: usize = 120;
 
 /// Returns whether a value is nested at most `levels` deep.
-pub fn fits(value: &Value, levels: usize) -> bool {
+pub fn is_within_depth(value: &Value, levels: usize) -> bool {
     match value {
-        Value::Object(members) => levels > 0 && members.values().all(|member| fits(member, levels - 1)),
-        Value::Array(items) => levels > 0 && items.iter().all(|item| fits(item, levels - 1)),
+        Value::Object(members) => levels > 0 && members.values().all(|member| is_within_depth(member, levels - 1)),
+        Value::Array(items) => levels > 0 && items.iter().all(|item| is_within_depth(item, levels - 1)),
         _ => true,
     }
 }
 
 /// Returns whether an object that a client sent specifies a resourceVersion.
-pub fn names_version(object: &Value) -> bool {
+pub fn has_version(object: &Value) -> bool {
     !matches!(meta::resource_version(object), "" | "0")
 }
 
@@ -277,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_kept_makes_no_difference() {
+    fn unstored_fields_do_not_affect_equality() {
         let object = |metadata: Value, data: i32| json!({"kind": "A", "metadata": metadata, "data": data});
         let one = object(json!({"name": "x", "resourceVersion": "1"}), 1);
         for (metadata, data, same) in [
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_in_a_foreign_order_are_put_right() {
+    fn other_field_orders_are_made_canonical() {
         let foreign = br#"{"data":{"metadata":{}},"apiVersion":"v1","kind":"A","metadata":{"name":"x"}}"#;
         let served: Value = serde_json::from_slice(&with_revision(foreign, 9)).expect("JSON");
         assert_eq!(served["metadata"]["resourceVersion"], "9");

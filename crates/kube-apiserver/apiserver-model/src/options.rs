@@ -17,7 +17,7 @@ pub struct WriteOptions {
 }
 
 impl WriteOptions {
-    /// `kind` is the options' kind, for the error.
+    /// `kind` names the type of the options in errors, such as `CreateOptions`.
     pub fn parse(query: &Query, kind: &str) -> Result<Self, ApiError> {
         let mut errors = ErrorList::new();
         let dry_run = dry_run(query.all("dryRun"), &mut errors);
@@ -28,7 +28,7 @@ impl WriteOptions {
             FieldValidation::Warn
         });
         check_manager(query.get("fieldManager").unwrap_or_default(), || Path::new("fieldManager"), &mut errors);
-        refuse("meta.k8s.io", kind, &errors)?;
+        require_valid("meta.k8s.io", kind, &errors)?;
         Ok(Self { dry_run, field_validation, force: false })
     }
 
@@ -36,25 +36,25 @@ impl WriteOptions {
     pub fn of_patch(query: &Query) -> Result<Self, ApiError> {
         if query.get("force").is_some() {
             let errors = [Error::forbidden(&Path::new("force"), "may not be specified for non-apply patch")];
-            refuse("meta.k8s.io", "PatchOptions", &ErrorList::from_iter(errors))?;
+            require_valid("meta.k8s.io", "PatchOptions", &ErrorList::from_iter(errors))?;
         }
         Self::parse(query, "PatchOptions")
     }
 
     /// Parses the options of an apply, which requires a field manager.
     pub fn of_apply(query: &Query) -> Result<Self, ApiError> {
-        if query.filled("fieldManager").is_none() {
+        if query.non_empty("fieldManager").is_none() {
             let errors = [Error::required(&Path::new("fieldManager"), "is required for apply patch")];
-            refuse("meta.k8s.io", "PatchOptions", &ErrorList::from_iter(errors))?;
+            require_valid("meta.k8s.io", "PatchOptions", &ErrorList::from_iter(errors))?;
         }
-        Ok(Self { force: query.truthy("force"), ..Self::parse(query, "PatchOptions")? })
+        Ok(Self { force: query.boolean("force"), ..Self::parse(query, "PatchOptions")? })
     }
 }
 
 /// Validates the name of a field manager, adding any errors to `errors`.
 pub fn check_manager(manager: &str, path: impl Fn() -> Path, errors: &mut ErrorList) {
-    if manager.len() > MAX_MANAGER {
-        errors.push(Error::too_long(&path(), MAX_MANAGER));
+    if manager.len() > MAX_MANAGER_LENGTH {
+        errors.push(Error::too_long(&path(), MAX_MANAGER_LENGTH));
     }
     if let Some((at, c)) = manager.char_indices().find(|(_, c)| c.is_control() || c.is_whitespace() && *c != ' ') {
         let why = format!("invalid character U+{:04X} (at position {at})", u32::from(c));
@@ -62,7 +62,7 @@ pub fn check_manager(manager: &str, path: impl Fn() -> Path, errors: &mut ErrorL
     }
 }
 
-pub const MAX_MANAGER: usize = 128;
+pub const MAX_MANAGER_LENGTH: usize = 128;
 
 fn dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut ErrorList) -> bool {
     let values: Vec<&str> = values.collect();
@@ -73,7 +73,7 @@ fn dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut ErrorList) ->
     !values.is_empty()
 }
 
-fn refuse(group: &str, kind: &str, errors: &ErrorList) -> Result<(), ApiError> {
+fn require_valid(group: &str, kind: &str, errors: &ErrorList) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(group, kind, "", errors)) }
 }
 
@@ -99,7 +99,7 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// A body wins over the query, as upstream reads only one of them.
+    /// Reads the options from the body, or from the query if there is no body, as upstream does.
     pub fn parse(body: &[u8], query: &Query) -> Result<Self, ApiError> {
         let options = if matches!(body.trim_ascii(), b"" | b"null") {
             from_query(query)?
@@ -118,11 +118,11 @@ impl Deletion {
             }
             serde_json::from_value(value).map_err(|e| ApiError::bad_request(e.to_string()))?
         };
-        Self::checked(options)
+        Self::validated(options)
     }
 
     /// Returns the options that webhooks and policies see, with the propagation field that the client used.
-    pub fn shown(&self) -> Value {
+    pub fn to_admission_options(&self) -> Value {
         let policy = match self.propagation {
             Propagation::Default => None,
             Propagation::Background => Some("Background"),
@@ -143,7 +143,7 @@ impl Deletion {
         serde_json::to_value(options).expect("options are plain strings and numbers")
     }
 
-    fn checked(options: DeleteOptions) -> Result<Self, ApiError> {
+    fn validated(options: DeleteOptions) -> Result<Self, ApiError> {
         let mut errors = ErrorList::new();
         let dry_run = dry_run(options.dry_run.iter().flatten().map(String::as_str), &mut errors);
         let path = Path::new("propagationPolicy");
@@ -161,7 +161,7 @@ impl Deletion {
                 Propagation::Default
             }
         };
-        refuse("meta.k8s.io", "DeleteOptions", &errors)?;
+        require_valid("meta.k8s.io", "DeleteOptions", &errors)?;
         let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
         Ok(Self {
             dry_run,
@@ -181,10 +181,10 @@ fn from_query(query: &Query) -> Result<DeleteOptions, ApiError> {
         grace_period_seconds: query.integer("gracePeriodSeconds")?,
         propagation_policy: query.get("propagationPolicy").map(str::to_owned),
         preconditions: Some(Preconditions {
-            uid: query.filled("uid").map(str::to_owned),
-            resource_version: query.filled("resourceVersion").map(str::to_owned),
+            uid: query.non_empty("uid").map(str::to_owned),
+            resource_version: query.non_empty("resourceVersion").map(str::to_owned),
         }),
-        orphan_dependents: query.get("orphanDependents").map(|_| query.truthy("orphanDependents")),
+        orphan_dependents: query.get("orphanDependents").map(|_| query.boolean("orphanDependents")),
         ..DeleteOptions::default()
     })
 }

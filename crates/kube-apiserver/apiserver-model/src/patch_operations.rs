@@ -8,26 +8,26 @@ use json_patch::jsonptr::{Pointer, PointerBuf};
 use json_patch::{AddOperation, Patch, PatchErrorKind, PatchOperation, ReplaceOperation, patch};
 use serde_json::Value;
 
-use crate::object::{MAX_DEPTH, fits};
+use crate::object::{MAX_DEPTH, is_within_depth};
 
 /// Upstream's limit on the bytes that one patch copies.
-const MAX_COPIED: usize = 3 << 20;
+const MAX_COPIED_BYTES: usize = 3 << 20;
 /// How many list items one patch may shift by inserting or removing items before them.
-const MAX_SHIFTED: usize = 200_000_000;
+const MAX_SHIFTED_ITEMS: usize = 200_000_000;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum PatchError {
     #[error("testing value {0} failed: test failed")]
     Test(PointerBuf),
     #[error("{0}")]
     Path(String),
     #[error(
-        "Unable to complete json patch copy operation, the accumulated size increase of copy operations exceeds the limit {MAX_COPIED}"
+        "Unable to complete json patch copy operation, the accumulated size increase of copy operations exceeds the limit {MAX_COPIED_BYTES}"
     )]
     Copies,
     #[error("the json patch nests the object more than {MAX_DEPTH} levels deep")]
     Depth,
-    #[error("the json patch shifts more than {MAX_SHIFTED} list items")]
+    #[error("the json patch shifts more than {MAX_SHIFTED_ITEMS} list items")]
     Shifts,
 }
 
@@ -44,10 +44,10 @@ pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
     serde_json::from_value(list).map(Option::unwrap_or_default)
 }
 
-pub fn apply_patch(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Refused> {
+pub fn apply_patch(object: &mut Value, operations: &[PatchOperation]) -> Result<(), PatchError> {
     let (mut copied, mut shifted) = (0, 0);
     for operation in operations {
-        let Some(operation) = strict(object, operation.clone()) else { continue };
+        let Some(operation) = to_rfc6902(object, operation.clone()) else { continue };
         let steps = operation.path().count();
         let (taken, given) = match &operation {
             PatchOperation::Copy(copy) => (object.pointer(copy.from.as_str()), None),
@@ -58,17 +58,18 @@ pub fn apply_patch(object: &mut Value, operations: &[PatchOperation]) -> Result<
             _ => (None, None),
         };
         copied += taken.map_or(0, |value| value.to_string().len());
-        if copied > MAX_COPIED {
-            return Err(Refused::Copies);
+        if copied > MAX_COPIED_BYTES {
+            return Err(PatchError::Copies);
         }
-        if taken.or(given).is_some_and(|value| !fits(value, MAX_DEPTH.saturating_sub(steps))) {
-            return Err(Refused::Depth);
+        if taken.or(given).is_some_and(|value| !is_within_depth(value, MAX_DEPTH.saturating_sub(steps))) {
+            return Err(PatchError::Depth);
         }
-        shifted += shifts(object, &operation);
-        if shifted > MAX_SHIFTED {
-            return Err(Refused::Shifts);
+        shifted += shifted_items(object, &operation);
+        if shifted > MAX_SHIFTED_ITEMS {
+            return Err(PatchError::Shifts);
         }
-        patch(object, std::slice::from_ref(&operation)).map_err(|error| failure(object, &operation, &error.kind))?;
+        patch(object, std::slice::from_ref(&operation))
+            .map_err(|error| patch_error(object, &operation, &error.kind))?;
     }
     Ok(())
 }
@@ -80,7 +81,7 @@ fn is_absent(object: &Value, path: &Pointer) -> bool {
 }
 
 /// Returns upstream's error message, which is what a webhook's author will search for.
-fn failure(object: &Value, operation: &PatchOperation, kind: &PatchErrorKind) -> Refused {
+fn patch_error(object: &Value, operation: &PatchOperation, kind: &PatchErrorKind) -> PatchError {
     let (path, absent) = (operation.path(), is_absent(object, operation.path()));
     let either = |from: &PointerBuf| match kind {
         PatchErrorKind::InvalidFromPointer => format!("from path: {from}"),
@@ -88,12 +89,12 @@ fn failure(object: &Value, operation: &PatchOperation, kind: &PatchErrorKind) ->
     };
     let (verb, missing) = match operation {
         PatchOperation::Test(test) if absent || matches!(kind, PatchErrorKind::TestFailed) => {
-            return Refused::Test(test.path.clone());
+            return PatchError::Test(test.path.clone());
         }
         PatchOperation::Remove(_) if absent => {
             let key = path.back().map(|key| key.decoded().into_owned()).unwrap_or_default();
             let why = format!("Unable to remove nonexistent key: {key}: missing value");
-            return Refused::Path(format!("error in remove for path: '{path}': {why}"));
+            return PatchError::Path(format!("error in remove for path: '{path}': {why}"));
         }
         PatchOperation::Add(_) => ("add", format!("path: \"{path}\"")),
         PatchOperation::Remove(_) => ("remove", format!("path: \"{path}\"")),
@@ -102,10 +103,10 @@ fn failure(object: &Value, operation: &PatchOperation, kind: &PatchErrorKind) ->
         PatchOperation::Copy(copy) => ("copy", either(&copy.from)),
         PatchOperation::Move(moved) => ("move", either(&moved.from)),
     };
-    Refused::Path(format!("{verb} operation does not apply: doc is missing {missing}: missing value"))
+    PatchError::Path(format!("{verb} operation does not apply: doc is missing {missing}: missing value"))
 }
 
-fn shifts(object: &Value, operation: &PatchOperation) -> usize {
+fn shifted_items(object: &Value, operation: &PatchOperation) -> usize {
     let behind = |path: &str| {
         let (list, at) = path.rsplit_once('/')?;
         let at: usize = at.parse().ok()?;
@@ -120,23 +121,23 @@ fn shifts(object: &Value, operation: &PatchOperation) -> usize {
 }
 
 /// Returns the equivalent RFC 6902 operation, or `None` if the operation has no effect.
-fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperation> {
+fn to_rfc6902(object: &Value, mut operation: PatchOperation) -> Option<PatchOperation> {
     let (path, inserts) = match &mut operation {
         PatchOperation::Add(add) => (&mut add.path, true),
         PatchOperation::Move(moved) => {
-            count_from_end(object, &mut moved.from, false);
+            resolve_negative_indexes(object, &mut moved.from, false);
             let grows = moved.from.parent() != moved.path.parent();
             (&mut moved.path, grows)
         }
         PatchOperation::Copy(copy) => {
-            count_from_end(object, &mut copy.from, false);
+            resolve_negative_indexes(object, &mut copy.from, false);
             (&mut copy.path, true)
         }
         PatchOperation::Remove(remove) => (&mut remove.path, false),
         PatchOperation::Replace(replace) => (&mut replace.path, false),
         PatchOperation::Test(test) => (&mut test.path, false),
     };
-    count_from_end(object, path, inserts);
+    resolve_negative_indexes(object, path, inserts);
     let absent = is_absent(object, path);
     match operation {
         PatchOperation::Test(test) if absent && test.value.is_null() => None,
@@ -152,7 +153,7 @@ fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperatio
 
 /// Resolves negative indexes. `-1` is the last item of a list, or the position after it at the end of a path that
 /// `inserts`.
-fn count_from_end(object: &Value, path: &mut PointerBuf, inserts: bool) {
+fn resolve_negative_indexes(object: &Value, path: &mut PointerBuf, inserts: bool) {
     let (mut counted, mut at, steps) = (PointerBuf::new(), Some(object), path.count());
     for (step, token) in (1..).zip(path.tokens()) {
         let places = at.and_then(Value::as_array).map(|items| items.len() + usize::from(inserts && step == steps));
@@ -170,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    fn patched(operations: impl IntoIterator<Item = Value>) -> Result<Value, Refused> {
+    fn patched(operations: impl IntoIterator<Item = Value>) -> Result<Value, PatchError> {
         let mut object = json!({"data": {"a": "b"}, "list": [1, 2]});
         apply_patch(&mut object, &read(operations.into_iter().collect()).expect("a patch")).map(|()| object)
     }
@@ -183,14 +184,14 @@ mod tests {
             patched(std::iter::once(long.clone()).chain(removals))
         };
         removed("/list/-1").expect("nothing is behind them");
-        assert!(matches!(removed("/list/0"), Err(Refused::Shifts)));
+        assert!(matches!(removed("/list/0"), Err(PatchError::Shifts)));
     }
 
     #[test]
     fn copies_of_copies_are_bounded() {
         let copy = |n: usize| json!({"op": "copy", "from": "/data", "path": format!("/data/k{n}")});
         patched((0..3).map(copy)).expect("small");
-        assert!(matches!(patched((0..40).map(copy)), Err(Refused::Copies)));
+        assert!(matches!(patched((0..40).map(copy)), Err(PatchError::Copies)));
     }
 
     #[test]
@@ -202,11 +203,11 @@ mod tests {
         ];
         let wrapped = |times: usize| patched(wrap.iter().cycle().take(3 * times).cloned());
         wrapped(100).expect("shallow");
-        assert!(matches!(wrapped(MAX_DEPTH), Err(Refused::Depth)));
+        assert!(matches!(wrapped(MAX_DEPTH), Err(PatchError::Depth)));
     }
 
     #[test]
-    fn what_kubernetes_lets_pass() {
+    fn upstreams_lenient_operations_are_accepted() {
         let check = |op: &str, path: &str, value: Value, at: &str, expected: Option<Value>| {
             let got = patched([json!({"op": op, "path": path, "value": value})]);
             assert_eq!(got.ok().map(|object| object[at].clone()), expected, "{op} {path}");
@@ -239,18 +240,21 @@ mod tests {
 
     #[test]
     fn a_failure_names_operation_and_path() {
-        let said = |op: &str, path: &str| {
+        let error_of = |op: &str, path: &str| {
             patched([json!({"op": op, "from": "/data", "path": path, "value": 1})]).expect_err("refused").to_string()
         };
-        assert_eq!(said("add", "/x/y"), r#"add operation does not apply: doc is missing path: "/x/y": missing value"#);
         assert_eq!(
-            said("copy", "/x/y"),
+            error_of("add", "/x/y"),
+            r#"add operation does not apply: doc is missing path: "/x/y": missing value"#
+        );
+        assert_eq!(
+            error_of("copy", "/x/y"),
             "copy operation does not apply: doc is missing destination path: /x/y: missing value"
         );
         assert_eq!(
-            said("remove", "/x"),
+            error_of("remove", "/x"),
             "error in remove for path: '/x': Unable to remove nonexistent key: x: missing value"
         );
-        assert_eq!(said("test", "/x"), "testing value /x failed: test failed");
+        assert_eq!(error_of("test", "/x"), "testing value /x failed: test failed");
     }
 }

@@ -23,7 +23,7 @@ pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiErr
     let mut new = old.clone();
     set_replicas(row, &mut new, replicas);
     // A scale without a resourceVersion is unconditional.
-    if object::names_version(scale) {
+    if object::has_version(scale) {
         meta::set_text(&mut new, "resourceVersion", meta::resource_version(scale));
     }
     if !meta::uid(scale).is_empty() {
@@ -34,7 +34,7 @@ pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiErr
 
 /// If the object has just been scaled to zero, returns it as field management sees it. A Scale omits zero replicas, so
 /// no manager owns the field, and the next apply has no conflict.
-pub fn without_zero(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
+pub fn without_zero_replicas(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
     let mut seen = (read(row, old).0 != 0 && read(row, new).0 == 0).then(|| new.clone())?;
     let fields = replicas_path(row);
     let (last, above) = fields.split_last()?;
@@ -101,7 +101,7 @@ pub fn to_scale(row: &Resource, object: &Value) -> Value {
 }
 
 /// Returns the Scale that admission sees: its `managedFields` list the managers of the object's replicas.
-pub fn to_owned_scale(kind: &Kind, object: &Value) -> Value {
+pub fn to_scale_with_managers(kind: &Kind, object: &Value) -> Value {
     let mut fields = FieldSet::default();
     fields.insert(&["spec", "replicas"].map(Element::field));
     let of_scale = |owner: Entry| Entry { api_version: "autoscaling/v1".to_owned(), fields: fields.clone(), ..owner };
@@ -111,7 +111,7 @@ pub fn to_owned_scale(kind: &Kind, object: &Value) -> Value {
     scale
 }
 
-/// A label selector, or the plain map of a ReplicationController, as text.
+/// Formats a label selector, or the plain map of a ReplicationController.
 fn selector(value: &Value) -> String {
     if value["matchLabels"].is_object() || value["matchExpressions"].is_array() {
         return Selector::from_value(value).map(|s| s.to_string()).unwrap_or_default();
@@ -127,7 +127,7 @@ mod tests {
     use crate::catalog;
 
     #[test]
-    fn a_scale_and_back() {
+    fn a_scale_round_trips() {
         let object = json!({
             "metadata": {"name": "a", "namespace": "b", "uid": "u", "resourceVersion": "7", "labels": {"x": "y"}},
             "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}}, "status": {"replicas": 2},

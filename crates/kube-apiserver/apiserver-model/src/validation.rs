@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::catalog::Kind;
 
-pub fn refuse(kind: &Kind, object: &Value, errors: &ErrorList) -> Result<(), ApiError> {
+pub fn require_valid(kind: &Kind, object: &Value, errors: &ErrorList) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -18,7 +18,7 @@ pub fn refuse(kind: &Kind, object: &Value, errors: &ErrorList) -> Result<(), Api
 }
 
 /// Sets the object's namespace to that of the request. Fails if it has a different one.
-pub fn settle_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Result<(), ApiError> {
+pub fn ensure_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Result<(), ApiError> {
     if !kind.row.namespaced() {
         meta::set_text(object, "namespace", "");
         return Ok(());
@@ -54,7 +54,7 @@ mod tests {
         let catalog = Catalog::builtin();
         let kind = catalog.find("events.k8s.io", "v1", "events").expect("built in");
         let errors = ErrorList::from_iter([Error::required(&Path::new("eventTime"), "")]);
-        let error = refuse(kind, &json!({"metadata": {"name": "a"}}), &errors).expect_err("refused");
+        let error = require_valid(kind, &json!({"metadata": {"name": "a"}}), &errors).expect_err("refused");
         assert_eq!(error.to_string(), r#"Event "a" is invalid: eventTime: Required value"#);
     }
 }

@@ -21,19 +21,19 @@ thread_local! {
 }
 
 /// Reports that the response being polled is a watch that has sent its initial state and waits for events.
-pub fn note_idle_watch() {
+pub fn report_idle_watch() {
     IS_IDLE_WATCH.set(true);
 }
 
-/// Runs `poll`, and also returns whether it called [`note_idle_watch`].
+/// Runs `poll`, and also returns whether it called [`report_idle_watch`].
 pub fn detect_idle_watch<T>(poll: impl FnOnce() -> T) -> (T, bool) {
     IS_IDLE_WATCH.set(false);
     (poll(), IS_IDLE_WATCH.get())
 }
 
 pub struct Callers {
-    room: usize,
-    places: Arc<Semaphore>,
+    max_connections: usize,
+    permits: Arc<Semaphore>,
     /// Unauthenticated connections, oldest first. Some may have closed or authenticated since.
     unauthenticated_callers: VecDeque<Weak<Caller>>,
 }
@@ -41,60 +41,64 @@ pub struct Callers {
 /// One connection.
 pub struct Caller {
     pub address: IpAddr,
-    has_asked: AtomicBool,
-    is_known: AtomicBool,
+    has_request: AtomicBool,
+    is_authenticated: AtomicBool,
     displaced: Notify,
     stop: OnceLock<CancellationToken>,
 }
 
 impl Callers {
-    pub fn new(room: usize) -> Self {
-        Self { room, places: Arc::new(Semaphore::new(room)), unauthenticated_callers: VecDeque::new() }
+    pub fn new(max_connections: usize) -> Self {
+        Self {
+            max_connections,
+            permits: Arc::new(Semaphore::new(max_connections)),
+            unauthenticated_callers: VecDeque::new(),
+        }
     }
 
     /// Admits a connection. Drop the permit when the caller is [dismissed](Caller::dismissed). Returns `None` if the
     /// limit is reached and all connections have authenticated.
     pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
-        let if_unauthenticated = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known());
-        if self.unauthenticated_callers.len() > 2 * self.room {
+        let if_unauthenticated = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_authenticated());
+        if self.unauthenticated_callers.len() > 2 * self.max_connections {
             self.unauthenticated_callers.retain(|caller| if_unauthenticated(caller).is_some());
         }
-        if self.places.available_permits() == 0 {
+        if self.permits.available_permits() == 0 {
             std::iter::from_fn(|| self.unauthenticated_callers.pop_front())
                 .find_map(|of| if_unauthenticated(&of))?
                 .displaced
                 .notify_one();
         }
         // The displaced connection may have closed already, and another may have taken its permit.
-        let place = tokio::time::timeout(DISPLACE_TIMEOUT, self.places.clone().acquire_owned()).await.ok()?.ok()?;
+        let permit = tokio::time::timeout(DISPLACE_TIMEOUT, self.permits.clone().acquire_owned()).await.ok()?.ok()?;
         let caller = Arc::new(Caller {
             address,
-            has_asked: false.into(),
-            is_known: false.into(),
+            has_request: false.into(),
+            is_authenticated: false.into(),
             displaced: Notify::new(),
             stop: OnceLock::new(),
         });
         self.unauthenticated_callers.push_back(Arc::downgrade(&caller));
-        Some((caller, place))
+        Some((caller, permit))
     }
 }
 
 impl Caller {
-    pub fn note_request(&self) {
-        self.has_asked.store(true, Ordering::Relaxed);
+    pub fn record_request(&self) {
+        self.has_request.store(true, Ordering::Relaxed);
     }
 
-    pub fn has_asked(&self) -> bool {
-        self.has_asked.load(Ordering::Relaxed)
+    pub fn has_request(&self) -> bool {
+        self.has_request.load(Ordering::Relaxed)
     }
 
-    pub fn note_authenticated(&self) {
-        self.is_known.store(true, Ordering::Relaxed);
+    pub fn record_authenticated(&self) {
+        self.is_authenticated.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether any request on the connection has authenticated.
-    pub fn is_known(&self) -> bool {
-        self.is_known.load(Ordering::Relaxed)
+    pub fn is_authenticated(&self) -> bool {
+        self.is_authenticated.load(Ordering::Relaxed)
     }
 
     /// Returns this connection's child of the server's stop token. Polling a token locks it, so all watches must not
@@ -104,9 +108,9 @@ impl Caller {
     }
 
     /// Waits until the connection must be closed.
-    pub async fn dismissed(&self) {
+    pub async fn wait_for_close(&self) {
         let is_displaced = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, self.displaced.notified()).await.is_ok();
-        if !is_displaced && self.has_asked() {
+        if !is_displaced && self.has_request() {
             self.displaced.notified().await;
         }
     }
@@ -117,20 +121,20 @@ mod tests {
     use super::*;
 
     async fn connect(callers: &mut Callers, note: &[fn(&Caller)]) -> Option<tokio::task::JoinHandle<()>> {
-        let (caller, place) = callers.admit([10, 0, 0, 1].into()).await?;
+        let (caller, permit) = callers.admit([10, 0, 0, 1].into()).await?;
         note.iter().for_each(|note| note(&caller));
         Some(tokio::spawn(async move {
-            caller.dismissed().await;
-            drop(place);
+            caller.wait_for_close().await;
+            drop(permit);
         }))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_silent_go_and_strangers_make_room() {
-        let (mut callers, user) = (Callers::new(2), [Caller::note_request, Caller::note_authenticated]);
+    async fn idle_and_unauthenticated_connections_are_closed() {
+        let (mut callers, user) = (Callers::new(2), [Caller::record_request, Caller::record_authenticated]);
         let first = connect(&mut callers, &user).await.expect("room");
         connect(&mut callers, &[]).await.expect("room").await.expect("it is silent");
-        let if_unauthenticated = connect(&mut callers, &[Caller::note_request]).await.expect("room");
+        let if_unauthenticated = connect(&mut callers, &[Caller::record_request]).await.expect("room");
         connect(&mut callers, &user).await.expect("the stranger's place");
         assert!(connect(&mut callers, &user).await.is_none());
         assert_eq!((first.is_finished(), if_unauthenticated.is_finished()), (false, true));

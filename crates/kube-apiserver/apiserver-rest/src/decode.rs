@@ -4,7 +4,7 @@ use api::table::Resource;
 use api::{ApiError, ErrorList, Path, field, meta};
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::accept::Encoding;
-use apiserver_model::http::body::{self, as_text};
+use apiserver_model::http::body::{self, replace_invalid_utf8};
 use apiserver_model::http::yaml;
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::validation::decode_error;
@@ -15,8 +15,12 @@ use serde_json::Value;
 use skim::Skim;
 
 /// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
-pub async fn object(request: &Request, form: ObjectSchema<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
-    audited(request, form, &read(request).await?, validation)
+pub async fn object(
+    request: &Request,
+    schema: ObjectSchema<'_>,
+    validation: FieldValidation,
+) -> Result<Value, ApiError> {
+    audited(request, schema, &read(request).await?, validation)
 }
 
 /// Like [`object`], for a kind that has defaults.
@@ -29,7 +33,7 @@ pub(crate) async fn of_kind(request: &Request, kind: &Kind, validation: FieldVal
 /// Records the object with its defaults, as upstream does, if the audit level includes request bodies.
 pub(crate) fn audit_defaults(request: &Request, kind: &Kind, object: &Value) {
     request.audit(|audit_context| {
-        if !audit_context.shows_requests() {
+        if !audit_context.records_request_body() {
             return;
         }
         let mut object = object.clone();
@@ -48,39 +52,39 @@ pub(crate) async fn read(request: &Request) -> Result<(Encoding, Bytes), ApiErro
 /// Decodes the body and records it in the audit event.
 pub(crate) fn audited(
     request: &Request,
-    form: ObjectSchema<'_>,
+    schema: ObjectSchema<'_>,
     sent: &(Encoding, Bytes),
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
-    let decoded = from_body(request, form, sent, validation);
+    let decoded = from_body(request, schema, sent, validation);
     // Record the decoded object, because parsing the body again could yield a different one.
     request.audit(|audit_context| match &decoded {
         Ok(object) => audit_context.decoded(object),
-        Err(_) => audit_context.received(body::media_type(&request.headers), &sent.1),
+        Err(_) => audit_context.record_raw_body(body::media_type(&request.headers), &sent.1),
     });
     decoded
 }
 
 pub(crate) fn from_body(
     request: &Request,
-    form: ObjectSchema<'_>,
+    schema: ObjectSchema<'_>,
     (encoding, bytes): &(Encoding, Bytes),
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
     match encoding {
-        Encoding::Json => from_json(request, form, &as_text(bytes.clone()), validation),
-        Encoding::Yaml => from_yaml(request, form, bytes, validation),
-        Encoding::Protobuf => from_protobuf(form, bytes),
+        Encoding::Json => from_json(request, schema, &replace_invalid_utf8(bytes.clone()), validation),
+        Encoding::Yaml => from_yaml(request, schema, bytes, validation),
+        Encoding::Protobuf => from_protobuf(schema, bytes),
     }
 }
 
 /// Decodes protobuf. Unknown tags are fields newer than this server, and are skipped without field validation.
-fn from_protobuf(form: ObjectSchema<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
-    let row = form.row;
+fn from_protobuf(schema: ObjectSchema<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
+    let row = schema.row;
     let undecodable = |error: protobuf::Error| unrecognized(row, bytes, &error.to_string());
     let unknown = protobuf::envelope(bytes).map_err(undecodable)?;
-    schema::check_claim(unknown.api_version, unknown.kind, &form.gvk())?;
-    let node = form.typed().ok_or_else(|| unrecognized(row, bytes, "protobuf is not supported for this kind"))?;
+    schema::check_claim(unknown.api_version, unknown.kind, &schema.gvk())?;
+    let node = schema.typed().ok_or_else(|| unrecognized(row, bytes, "protobuf is not supported for this kind"))?;
     let mut object = Value::Object(protobuf::decode(unknown.raw, node).map_err(undecodable)?);
     row.set_type(&mut object);
     Ok(object)
@@ -115,38 +119,38 @@ fn yaml_to_json(bytes: &[u8]) -> Result<(String, Option<String>), ApiError> {
 
 fn from_yaml(
     request: &Request,
-    form: ObjectSchema<'_>,
+    schema: ObjectSchema<'_>,
     bytes: &[u8],
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
     let (json, repeated) = yaml_to_json(bytes)?;
     match (repeated, validation) {
         (Some(why), FieldValidation::Strict) => {
-            let (_, unknown) = form.decode_json(json.as_bytes(), FieldValidation::Warn)?;
+            let (_, unknown) = schema.decode_json(json.as_bytes(), FieldValidation::Warn)?;
             return Err(decode_error(
-                form.row,
+                schema.row,
                 &format!("strict decoding error: {}", [vec![why], unknown].concat().join(", ")),
             ));
         }
         (Some(why), FieldValidation::Warn) => yaml::warnings(&why).for_each(|warning| request.warn(warning)),
         _ => {}
     }
-    from_json(request, form, json.as_bytes(), validation)
+    from_json(request, schema, json.as_bytes(), validation)
 }
 
 fn from_json(
     request: &Request,
-    form: ObjectSchema<'_>,
+    schema: ObjectSchema<'_>,
     bytes: &[u8],
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
     let (mut object, warnings) =
-        form.decode_json(bytes, validation).map_err(|error| refusal(form.row, bytes, error))?;
+        schema.decode_json(bytes, validation).map_err(|error| to_api_error(schema.row, bytes, error))?;
     warnings.into_iter().for_each(|w| request.warn(w));
     // Decoding drops empty lists, but this one clears the field managers. Upstream drops it from custom resources too.
     let is_update = request.info.verb == "update" && request.info.subresource.is_empty();
     if is_update
-        && form.typed().is_some()
+        && schema.typed().is_some()
         && object["metadata"].get("managedFields").is_none()
         && has_empty_managed_fields(bytes)
     {
@@ -174,7 +178,7 @@ fn member<'a>(object: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
 }
 
 /// The wrong `kind` in a custom resource is a validation error, not a bad request.
-fn refusal(row: &Resource, bytes: &[u8], error: DecodeError) -> ApiError {
+fn to_api_error(row: &Resource, bytes: &[u8], error: DecodeError) -> ApiError {
     match &error {
         DecodeError::Unfit { found, expected, .. } if row.custom.is_some() && found != expected => {
             let object: Value = serde_json::from_slice(bytes).unwrap_or_default();

@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 
 use crate::call::Call;
 
-/// Answers with one object from its served bytes.
+/// Responds with one encoded object.
 pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, ApiError> {
     let request = call.request;
     if request.accept.shape == Shape::Object {
-        let Some(node) = wanted_message(call) else { return Ok(Reply::bytes(code, bytes)) };
+        let Some(node) = protobuf_schema(call) else { return Ok(Reply::bytes(code, bytes)) };
         return Ok(message(call, code, &protobuf::encode(&bytes, node).map_err(ApiError::internal)?));
     }
     let value: Value = serde_json::from_slice(&bytes).map_err(ApiError::internal)?;
@@ -26,7 +26,7 @@ pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, 
 }
 
 /// Returns the kind's protobuf schema, if the client requests whole objects in protobuf.
-pub fn wanted_message<'a>(call: &Call<'a>) -> Option<&'a Node> {
+pub fn protobuf_schema<'a>(call: &Call<'a>) -> Option<&'a Node> {
     let accept = call.request.accept;
     call.kind.message.as_ref().filter(|_| (accept.shape, accept.encoding) == (Shape::Object, Encoding::Protobuf))
 }
@@ -41,7 +41,7 @@ pub fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, 
     Ok(match request.accept.shape {
         Shape::Object => value,
         Shape::Metadata(api_version) => partial(&value, api_version),
-        Shape::MetadataList(_) => return Err(no_list(row)),
+        Shape::MetadataList(_) => return Err(not_a_list_error(row)),
         // Create-only kinds, such as access reviews and TokenRequests, have no Table form.
         Shape::Table(_) if row.verbs == Verbs::Create => return Err(ApiError::no_such_form(&[JSON])),
         Shape::Table(api_version) => {
@@ -53,15 +53,15 @@ pub fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, 
     })
 }
 
-fn no_list(row: &Resource) -> ApiError {
-    other_shape("PartialObjectMetadataList", "not a list", row, &row.kind)
+fn not_a_list_error(row: &Resource) -> ApiError {
+    wrong_shape_error("PartialObjectMetadataList", "not a list", row, &row.kind)
 }
 
-pub fn no_object(row: &Resource) -> ApiError {
-    other_shape("PartialObjectMetadata", "a list", row, &row.list_kind())
+pub fn not_an_object_error(row: &Resource) -> ApiError {
+    wrong_shape_error("PartialObjectMetadata", "a list", row, &row.list_kind())
 }
 
-fn other_shape(asked: &str, found: &str, row: &Resource, kind: &str) -> ApiError {
+fn wrong_shape_error(asked: &str, found: &str, row: &Resource, kind: &str) -> ApiError {
     let package = row.group.split('.').next().filter(|group| !group.is_empty()).unwrap_or("core");
     let message = format!("you requested {asked}, but the requested object is {found} (*{package}.{kind})");
     ApiError::new(406, "NotAcceptable", message)

@@ -26,12 +26,12 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
         api.check_crds_loaded()?;
         return no_route(api, request);
     };
-    if !path_fits(&kind, request) {
+    if !has_valid_scope(&kind, request) {
         return no_route(api, request);
     }
     let changed = api.cache(&kind).filter(|_| request.method != Method::GET && !info.name.is_empty());
     if let Some(entry) = changed.and_then(|cache| cache.get(&kind.key(&info.namespace, &info.name))) {
-        request.weigh(entry.body.len()).await;
+        request.report_work_size(entry.body.len()).await;
     }
     let call = Call { api, kind: &kind, request };
     if let Some(warning) = &kind.row.deprecated {
@@ -78,7 +78,7 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
 
 /// A cluster-scoped kind has no route under a namespace, because namespaced permissions would then be enough to access
 /// it. The path of a Namespace counts as under itself.
-fn path_fits(kind: &Kind, request: &Request) -> bool {
+fn has_valid_scope(kind: &Kind, request: &Request) -> bool {
     let info = &request.info;
     let itself = kind.is("", "namespaces") && info.name == info.namespace && info.fields.is_empty();
     let ends = info.rest.is_empty() || info.subresource == "proxy";
@@ -98,7 +98,7 @@ fn is_collection(request: &Request) -> bool {
 async fn review(call: &Call<'_>) -> Result<Reply, ApiError> {
     match &*call.kind.row.kind {
         "TokenReview" => review::token(call).await,
-        "SelfSubjectReview" => review::myself(call).await,
+        "SelfSubjectReview" => review::self_subject_review(call).await,
         "SubjectAccessReview" => access::subject(call, access::ReviewSubject::Given).await,
         "LocalSubjectAccessReview" => access::subject(call, access::ReviewSubject::Local).await,
         "SelfSubjectAccessReview" => access::subject(call, access::ReviewSubject::Own).await,

@@ -27,11 +27,11 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_CLIENT_MESSAGE_BYTES: usize = 4096;
 /// The prefix of a subprotocol that carries a bearer token. Browsers cannot set other headers on a WebSocket.
-const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";
+const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
 /// The size of the length prefix that a protobuf event has on a plain HTTP connection.
-const LENGTH: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 
 /// How the chunks of a response become WebSocket messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Framing {
     fn message(self, chunk: Bytes) -> Message {
         match self {
             Self::Text => Utf8Bytes::try_from(chunk.clone()).map_or(Message::Binary(chunk), Message::Text),
-            Self::Protobuf => Message::Binary(chunk.slice(LENGTH.min(chunk.len())..)),
+            Self::Protobuf => Message::Binary(chunk.slice(LENGTH_PREFIX_BYTES.min(chunk.len())..)),
             Self::Binary => Message::Binary(chunk),
             Self::Base64 => Message::text(BASE64_STANDARD.encode(chunk)),
         }
@@ -60,7 +60,7 @@ impl Framing {
     }
 }
 
-pub fn is_asked_for(headers: &HeaderMap) -> bool {
+pub fn is_upgrade_request(headers: &HeaderMap) -> bool {
     let has = |name: header::HeaderName, wanted: &str| {
         let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case(wanted))
@@ -75,14 +75,15 @@ fn protocols(headers: &HeaderMap) -> Vec<&str> {
 
 /// Moves a token from the subprotocols to the Authorization header, so that it is not forwarded.
 pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
-    if !is_asked_for(headers) {
+    if !is_upgrade_request(headers) {
         return Ok(());
     }
-    let (tokens, others): (Vec<&str>, Vec<&str>) = protocols(headers).into_iter().partition(|p| p.starts_with(TOKEN));
+    let (tokens, others): (Vec<&str>, Vec<&str>) =
+        protocols(headers).into_iter().partition(|p| p.starts_with(TOKEN_PROTOCOL_PREFIX));
     let token = match tokens[..] {
         [] => return Ok(()),
         // Another subprotocol must remain for the response to select.
-        [token] if !others.is_empty() => BASE64_URL_SAFE_NO_PAD.decode(&token[TOKEN.len()..]).ok(),
+        [token] if !others.is_empty() => BASE64_URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL_PREFIX.len()..]).ok(),
         _ => None,
     };
     let bearer = token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", &token[..]].concat()).ok());
@@ -96,7 +97,7 @@ pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
 
 /// Sends a watch over a WebSocket if the client requested one, and otherwise returns the reply unchanged.
 pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
-    if !is_asked_for(&request.headers) {
+    if !is_upgrade_request(&request.headers) {
         return Ok(reply);
     }
     let protobuf = reply.content_type.as_bytes().starts_with(b"application/vnd.kubernetes.protobuf");
@@ -106,7 +107,7 @@ pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
 
 /// Like [`watch`], for a log.
 pub fn log(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
-    if !is_asked_for(&request.headers) {
+    if !is_upgrade_request(&request.headers) {
         return Ok(reply);
     }
     let offered = protocols(&request.headers);
@@ -136,7 +137,7 @@ fn switch(request: &Request, reply: Reply, protocol: Option<&str>, framing: Fram
     if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
         switched = switched.with(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     }
-    tokio::spawn(stall::bounded(send(upgrade, chunks, framing)));
+    tokio::spawn(stall::abort_on_stall(send(upgrade, chunks, framing)));
     Ok(switched)
 }
 
@@ -169,7 +170,7 @@ async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
                 }
                 None => break,
             },
-            said = client.next() => match said {
+            incoming = client.next() => match incoming {
                 Some(Ok(message)) if !message.is_close() => {}
                 _ => break,
             },

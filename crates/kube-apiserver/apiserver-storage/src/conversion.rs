@@ -13,11 +13,11 @@ use serde_json::Value;
 use crate::cache::{Entry, Event};
 
 /// Converts a stored object to the version of `kind`.
-pub async fn served(api: &dyn WebhookTransport, kind: &Kind, kept: Value) -> Result<Value, ApiError> {
+pub async fn served(api: &dyn WebhookTransport, kind: &Kind, stored: Value) -> Result<Value, ApiError> {
     if kind.converter.is_none() {
-        return Ok(kind.served(kept));
+        return Ok(kind.served(stored));
     }
-    let mut one = vec![kept];
+    let mut one = vec![stored];
     convert(api, kind, &mut one).await?;
     Ok(one.remove(0))
 }
@@ -29,7 +29,7 @@ pub async fn all_served(
     mut objects: Vec<Value>,
 ) -> Result<Vec<Value>, ApiError> {
     if kind.converter.is_none() {
-        return Ok(objects.into_iter().map(|kept| kind.served(kept)).collect());
+        return Ok(objects.into_iter().map(|stored| kind.served(stored)).collect());
     }
     convert(api, kind, &mut objects).await?;
     Ok(objects)
@@ -57,11 +57,11 @@ pub async fn between_versions(
 }
 
 /// Converts an encoded stored object to the version of `kind`.
-pub async fn bytes(api: &dyn WebhookTransport, kind: &Kind, kept: &Bytes) -> Result<Bytes, ApiError> {
-    if kind.converter.is_none() || kept.starts_with(object::type_meta(&kind.row).as_bytes()) {
-        return Ok(kind.served_bytes(kept));
+pub async fn bytes(api: &dyn WebhookTransport, kind: &Kind, stored: &Bytes) -> Result<Bytes, ApiError> {
+    if kind.converter.is_none() || stored.starts_with(object::type_meta(&kind.row).as_bytes()) {
+        return Ok(kind.served_bytes(stored));
     }
-    let value = serde_json::from_slice(kept).map_err(ApiError::internal)?;
+    let value = serde_json::from_slice(stored).map_err(ApiError::internal)?;
     Ok(object::served(&served(api, kind, value).await?))
 }
 

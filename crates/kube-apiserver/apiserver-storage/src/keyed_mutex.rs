@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_loses_waits_and_then_stays_ahead() {
+    async fn a_writer_keeps_the_lock_after_a_conflict() {
         let locks = KeyedMutex::default();
         let (mut a, mut b) = (locks.begin("k").await, locks.begin("k").await);
         assert!(a.lock_after_conflict().await);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use api::table::Resource;
 use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
-use apiserver_model::object::{self, EventType, MAX_DEPTH, fits};
+use apiserver_model::object::{self, EventType, MAX_DEPTH, is_within_depth};
 use apiserver_model::webhook::WebhookTransport;
 use bytes::Bytes;
 use serde_json::Value;
@@ -23,8 +23,8 @@ pub trait Storage: Listers + WebhookTransport {
 
     fn event_ttl(&self) -> Duration;
 
-    /// Records the latency of an etcd write that started at `begun`.
-    fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant);
+    /// Records the latency of an etcd write that started at `start`.
+    fn record_write(&self, operation: &'static str, row: &Resource, start: Instant);
 
     /// Reports that the current task wrote or deleted an object at `revision`.
     fn record_commit(&self, kind: &Kind, revision: u64);
@@ -51,7 +51,7 @@ impl Current {
         let Some(stored) = stored else { return Ok(None) };
         let value: Value = serde_json::from_slice(&stored.value)
             .map_err(|e| ApiError::internal(format!("failed to decode {}: {e}", stored.key)))?;
-        let refreshed = kind.storage_kind().refreshed(&value);
+        let refreshed = kind.storage_kind().apply_current_schema(&value);
         let is_outdated = refreshed.is_some() || stored.is_stale;
         let mut value = refreshed.unwrap_or(value);
         meta::set_resource_version(&mut value, stored.revision);
@@ -123,7 +123,7 @@ impl<'a> Objects<'a> {
     }
 
     /// Reads the object that a write starts from. A dry run reads the store, because it cannot detect a stale cache.
-    pub async fn first(
+    pub async fn initial(
         &self,
         kind: &Kind,
         namespace: &str,
@@ -148,14 +148,14 @@ impl<'a> Objects<'a> {
         namespace: &str,
         name: &str,
         old: &Current,
-        refusal: ApiError,
+        error: ApiError,
     ) -> Result<Option<Current>, ApiError> {
         // After a lost response, the newer object may be this very write, which must not be repeated.
-        if refusal.code() >= 500 {
-            return Err(refusal);
+        if error.code() >= 500 {
+            return Err(error);
         }
         let live = self.live(kind, namespace, name).await?;
-        if live.as_ref().is_some_and(|live| live.revision == old.revision) { Err(refusal) } else { Ok(live) }
+        if live.as_ref().is_some_and(|live| live.revision == old.revision) { Err(error) } else { Ok(live) }
     }
 
     /// Returns the object to retry with after a conflict. A writer that had to wait for the lock reads it again.
@@ -176,17 +176,20 @@ impl<'a> Objects<'a> {
 
     /// Returns a custom resource as it would be read back in its storage version, or `None` if it needs no conversion.
     pub async fn in_stored_version(&self, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
-        Ok(self.to_store(kind, object).await?.map(|kept| kind.storage_kind().refreshed(&kept).unwrap_or(kept)))
+        Ok(self
+            .to_store(kind, object)
+            .await?
+            .map(|stored| kind.storage_kind().apply_current_schema(&stored).unwrap_or(stored)))
     }
 
     /// Converts and prunes a custom resource. The defaults of the storage version are not stored, but added on read.
     async fn to_store(&self, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
-        if kind.custom.is_none() || kind.kept.is_none() {
+        if kind.custom.is_none() || kind.stored_as.is_none() {
             return Ok(None);
         }
-        let mut kept = conversion::to_storage(self.converters, kind, object.clone()).await?;
-        kind.storage_kind().custom.iter().for_each(|custom| custom.prune(&mut kept));
-        Ok(Some(kept))
+        let mut stored = conversion::to_storage(self.converters, kind, object.clone()).await?;
+        kind.storage_kind().custom.iter().for_each(|custom| custom.prune(&mut stored));
+        Ok(Some(stored))
     }
 
     /// Returns whether the store has exactly these bytes at `revision`, encrypted with the current key.
@@ -200,7 +203,7 @@ impl<'a> Objects<'a> {
     pub async fn encode(&self, kind: &Kind, object: &Value) -> Result<Encoded, ApiError> {
         let converted = self.to_store(kind, object).await?;
         let object = converted.as_ref().unwrap_or(object);
-        if !fits(object, MAX_DEPTH) {
+        if !is_within_depth(object, MAX_DEPTH) {
             return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
         }
         let (bytes, dropped_managed_fields) = encoded(object)?;
@@ -239,9 +242,9 @@ impl<'a> Objects<'a> {
     ) -> Result<Written, ApiError> {
         let is_event = kind.custom.is_none() && kind.row.plural == "events";
         let ttl = self.server.filter(|_| is_event).map(|server| server.event_ttl());
-        let begun = Instant::now();
+        let start = Instant::now();
         let written = self.resource.put(key, precondition, encoded, ttl).await;
-        self.record(if precondition.at == 0 { "create" } else { "update" }, kind, begun, &written);
+        self.record(if precondition.at == 0 { "create" } else { "update" }, kind, start, &written);
         written
     }
 
@@ -274,9 +277,9 @@ impl<'a> Objects<'a> {
 
     /// Like [`Self::delete_if_unchanged`], for a last state that is already encoded.
     pub async fn remove(&self, kind: &Kind, key: &str, last: &[u8], at: u64) -> Result<Swapped, ApiError> {
-        let begun = Instant::now();
+        let start = Instant::now();
         let written = self.resource.delete(key, at).await;
-        self.record("delete", kind, begun, &written);
+        self.record("delete", kind, start, &written);
         self.outcome(kind, last, written?).await
     }
 
@@ -312,9 +315,9 @@ impl<'a> Objects<'a> {
         if dry_run {
             return Ok(());
         }
-        let begun = Instant::now();
+        let start = Instant::now();
         let written = self.resource.delete(&key, revision).await;
-        self.record("delete", kind, begun, &written);
+        self.record("delete", kind, start, &written);
         match written? {
             Written::At(_) => Ok(()),
             Written::Conflict(None) => Err(ApiError::not_found(resource, name)),
@@ -329,9 +332,9 @@ impl<'a> Objects<'a> {
         })
     }
 
-    fn record(&self, operation: &'static str, kind: &Kind, begun: Instant, written: &Result<Written, ApiError>) {
+    fn record(&self, operation: &'static str, kind: &Kind, start: Instant, written: &Result<Written, ApiError>) {
         let Some(server) = self.server else { return };
-        server.record_write(operation, &kind.row, begun);
+        server.record_write(operation, &kind.row, start);
         if let Ok(Written::At(revision)) = written {
             server.record_commit(kind, *revision);
         }
@@ -340,8 +343,8 @@ impl<'a> Objects<'a> {
 
 /// Returns what a read of a converted custom resource gives, if that differs from what is stored.
 fn with_storage_defaults(kind: &Kind, stored: &[u8]) -> Option<Vec<u8>> {
-    let (kept, _) = kind.kept.as_ref().filter(|_| kind.custom.is_some())?;
-    kept.refreshed(&serde_json::from_slice(stored).ok()?).map(|object| object::encode(&object))
+    let (stored_as, _) = kind.stored_as.as_ref().filter(|_| kind.custom.is_some())?;
+    stored_as.apply_current_schema(&serde_json::from_slice(stored).ok()?).map(|object| object::encode(&object))
 }
 
 /// An object in its stored form, which takes a fraction of the memory of the decoded one.
@@ -359,7 +362,7 @@ impl Encoded {
 
     /// Replaces the JSON with another encoding for the same key. Returns `None` if that is too large to store.
     pub fn with_json(self, bytes: Vec<u8>) -> Option<Self> {
-        (bytes.len() <= MAX_OBJECT).then_some(Self { bytes, ..self })
+        (bytes.len() <= MAX_OBJECT_BYTES).then_some(Self { bytes, ..self })
     }
 
     /// Fails if the object fits the size limit only without its `managedFields`.
@@ -369,13 +372,13 @@ impl Encoded {
 }
 
 /// etcd's limit on a request, minus room for the key and the transaction.
-pub const MAX_OBJECT: usize = (3 << 20) / 2 - 1024;
+pub const MAX_OBJECT_BYTES: usize = (3 << 20) / 2 - 1024;
 
 /// Encodes an object for the store, and returns whether its `managedFields` were dropped to make it fit.
 /// They are never dropped if a manager has used server-side apply.
 fn encoded(object: &Value) -> Result<(Vec<u8>, bool), ApiError> {
     let whole = object::encode(object);
-    if whole.len() <= MAX_OBJECT {
+    if whole.len() <= MAX_OBJECT_BYTES {
         return Ok((whole, false));
     }
     let mut bare = object.clone();

@@ -50,10 +50,10 @@ pub fn resolve_all(api: &dyn Listers, namespace: &str, name: &str, port: u16) ->
     Ok(ready)
 }
 
-/// Returns a random endpoint whose host `fits` accepts.
-pub fn any(mut ready: Vec<ServiceAddress>, fits: impl Fn(&str) -> bool) -> Option<ServiceAddress> {
+/// Returns a random endpoint whose host `accepts` accepts.
+pub fn random_endpoint(mut ready: Vec<ServiceAddress>, accepts: impl Fn(&str) -> bool) -> Option<ServiceAddress> {
     ready.shuffle(&mut rand::rng());
-    ready.into_iter().find(|(host, _)| fits(host))
+    ready.into_iter().find(|(host, _)| accepts(host))
 }
 
 fn external_name(api: &dyn Listers, namespace: &str, name: &str) -> Option<String> {
@@ -85,9 +85,10 @@ mod tests {
     }
 
     #[test]
-    fn each_that_fits_is_asked() {
+    fn every_accepted_endpoint_is_chosen() {
         let ready = [("a", 1), ("b", 2), ("c", 3)].map(|(host, port)| (host.to_owned(), port));
-        let asked: Vec<u64> = (0..99).filter_map(|_| Some(any(ready.to_vec(), |host| host != "c")?.1)).collect();
+        let asked: Vec<u64> =
+            (0..99).filter_map(|_| Some(random_endpoint(ready.to_vec(), |host| host != "c")?.1)).collect();
         assert_eq!([1, 2, 3].map(|port| asked.contains(&port)), [true, true, false]);
     }
 }

@@ -25,8 +25,8 @@ impl MemoryLimit {
 
     /// Rejects a request that the limit does not allow. `body_bytes` is `None` if the client sent no length.
     pub fn check(&self, info: &RequestInfo, query: &Query, body_bytes: Option<u64>) -> Result<(), ApiError> {
-        let from_start = query.filled("resourceVersion").is_none_or(|version| version == "0");
-        let with_state = query.get("sendInitialEvents").map_or(from_start, |_| query.truthy("sendInitialEvents"));
+        let from_start = query.non_empty("resourceVersion").is_none_or(|version| version == "0");
+        let with_state = query.get("sendInitialEvents").map_or(from_start, |_| query.boolean("sendInitialEvents"));
         let lists = info.name.is_empty() && (info.verb == "list" || info.verb == "watch" && with_state);
         let writes = matches!(&*info.verb, "create" | "update" | "patch") && !info.is_long_running();
         let ceiling = match self.0 {

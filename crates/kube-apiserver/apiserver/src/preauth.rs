@@ -20,18 +20,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The interval between two rejections to one address. It slows a client that waits for responses, and so limits how
 /// fast it fills the audit log.
-const PACE: Duration = Duration::from_millis(1);
+const REJECTION_INTERVAL: Duration = Duration::from_millis(1);
 /// The longest that a rejection waits in its queue.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_REJECTION_DELAY: Duration = Duration::from_secs(10);
 /// The number of queues. Addresses are assigned to them by a randomly keyed hash.
 const QUEUES: usize = 64;
 
 /// The bytes that a connection may send before its first request. Each further read is rate-limited like a rejection.
-const FREE_BYTES: usize = 32 << 10;
+const UNTHROTTLED_BYTES: usize = 32 << 10;
 /// How long a pre-auth thread runs before it yields the CPU.
 const TIME_SLICE: Duration = Duration::from_micros(150);
 /// If a yield takes this long, the other thread is doing more than one request, so the machine counts as busy.
-const BUSY: Duration = Duration::from_millis(2);
+const BUSY_THRESHOLD: Duration = Duration::from_millis(2);
 
 thread_local! {
     static RUNS_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -51,7 +51,7 @@ impl PreAuth {
     pub fn new() -> io::Result<Self> {
         let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         let mut threads = Builder::new_multi_thread();
-        let threads = threads.worker_threads(half).thread_name("porch").on_thread_start(|| IS_PREAUTH.set(true));
+        let threads = threads.worker_threads(half).thread_name("preauth").on_thread_start(|| IS_PREAUTH.set(true));
         Ok(Self {
             main_runtime: Handle::current(),
             threads: Some(threads.enable_all().build()?),
@@ -65,12 +65,12 @@ impl PreAuth {
         AbortOnDropHandle::new(self.threads.as_ref()?.spawn(work)).await.ok()
     }
 
-    /// Polls a connection until `has_asked` returns true, then moves it to the main runtime. `has_asked` is checked
+    /// Polls a connection until `has_request` returns true, then moves it to the main runtime. `has_request` is checked
     /// only after each poll.
-    pub async fn receive(&self, mut connection: BoxFuture<'static, ()>, has_asked: impl Fn() -> bool) {
+    pub async fn receive(&self, mut connection: BoxFuture<'static, ()>, has_request: impl Fn() -> bool) {
         let goes_on = std::future::poll_fn(|cx| match connection.as_mut().poll(cx) {
             Poll::Ready(()) => Poll::Ready(false),
-            Poll::Pending if has_asked() => Poll::Ready(true),
+            Poll::Pending if has_request() => Poll::Ready(true),
             Poll::Pending => Poll::Pending,
         });
         if goes_on.await {
@@ -78,12 +78,12 @@ impl PreAuth {
         }
     }
 
-    pub async fn before_refusing(&self, address: IpAddr) {
+    pub async fn throttle_rejection(&self, address: IpAddr) {
         rate_limit(self.queue(address)).await;
     }
 
     pub fn socket(&self, stream: TcpStream, address: IpAddr) -> Socket {
-        Socket { stream: Some(stream), is_on_main_runtime: false, read: 0, queue: self.queue(address), turn: None }
+        Socket { stream: Some(stream), is_on_main_runtime: false, read: 0, queue: self.queue(address), delay: None }
     }
 
     fn queue(&self, address: IpAddr) -> Arc<Mutex<()>> {
@@ -92,8 +92,8 @@ impl PreAuth {
 }
 
 async fn rate_limit(queue: Arc<Mutex<()>>) {
-    if let Ok(_turn) = tokio::time::timeout(LONGEST, queue.lock()).await {
-        tokio::time::sleep(PACE).await;
+    if let Ok(_turn) = tokio::time::timeout(MAX_REJECTION_DELAY, queue.lock()).await {
+        tokio::time::sleep(REJECTION_INTERVAL).await;
     }
 }
 
@@ -104,7 +104,7 @@ pub fn yield_cpu() {
     if RUNS_UNTIL.get().is_none_or(|until| until <= offered) {
         std::thread::yield_now();
         let waited = offered.elapsed();
-        RUNS_UNTIL.set(Some(offered + waited + if waited < BUSY { TIME_SLICE } else { waited }));
+        RUNS_UNTIL.set(Some(offered + waited + if waited < BUSY_THRESHOLD { TIME_SLICE } else { waited }));
     }
 }
 
@@ -129,7 +129,7 @@ pub struct Socket {
     read: usize,
     queue: Arc<Mutex<()>>,
     /// The rate limit delay before the next read.
-    turn: Option<BoxFuture<'static, ()>>,
+    delay: Option<BoxFuture<'static, ()>>,
 }
 
 impl Socket {
@@ -137,7 +137,7 @@ impl Socket {
         if IS_PREAUTH.get() {
             yield_cpu();
         } else if !self.is_on_main_runtime {
-            (self.is_on_main_runtime, self.turn) = (true, None);
+            (self.is_on_main_runtime, self.delay) = (true, None);
             self.stream = self.stream.take().map(|stream| TcpStream::from_std(stream.into_std()?)).transpose()?;
         }
         self.stream.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
@@ -149,15 +149,15 @@ impl AsyncRead for Socket {
         if !IS_PREAUTH.get() {
             return self.stream()?.poll_read(cx, into);
         }
-        if let Some(turn) = &mut self.turn {
-            ready!(turn.as_mut().poll(cx));
-            self.turn = None;
+        if let Some(delay) = &mut self.delay {
+            ready!(delay.as_mut().poll(cx));
+            self.delay = None;
         }
         let before = into.filled().len();
         ready!(self.stream()?.poll_read(cx, into))?;
         self.read += into.filled().len() - before;
-        if self.read > FREE_BYTES {
-            self.turn = Some(Box::pin(rate_limit(self.queue.clone())));
+        if self.read > UNTHROTTLED_BYTES {
+            self.delay = Some(Box::pin(rate_limit(self.queue.clone())));
         }
         Poll::Ready(Ok(()))
     }
@@ -199,17 +199,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn refusals_take_turns_but_not_for_ever() {
+    async fn rejections_are_throttled_for_a_limited_time() {
         let preauth = PreAuth::new().expect("a thread");
-        for (count, takes) in [(100, 100 * PACE), (20_000, LONGEST)] {
-            let begun = Instant::now();
-            futures::future::join_all((0..count).map(|_| preauth.before_refusing([10, 0, 0, 1].into()))).await;
-            assert!((takes..=2 * takes).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        for (count, takes) in [(100, 100 * REJECTION_INTERVAL), (20_000, MAX_REJECTION_DELAY)] {
+            let start = Instant::now();
+            futures::future::join_all((0..count).map(|_| preauth.throttle_rejection([10, 0, 0, 1].into()))).await;
+            assert!((takes..=2 * takes).contains(&start.elapsed()), "{:?}", start.elapsed());
         }
     }
 
     #[tokio::test]
-    async fn who_has_asked_is_served_while_the_porch_stands_still() {
+    async fn requests_are_served_while_preauth_threads_are_blocked() {
         let preauth = Arc::new(PreAuth::new().expect("a thread"));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
@@ -230,7 +230,7 @@ mod tests {
         });
         let mut echoed = async |byte| {
             client.write_u8(byte).await.expect("written");
-            tokio::time::timeout(LONGEST, client.read_u8()).await.expect("in time").expect("an answer")
+            tokio::time::timeout(MAX_REJECTION_DELAY, client.read_u8()).await.expect("in time").expect("an answer")
         };
         assert_eq!(tokio::join!(echoed(1), received), (1, Some(())));
         let threads = preauth.threads.as_ref().expect("running");
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_head_is_read_in_turns() {
+    async fn a_long_request_header_is_throttled() {
         let preauth = Arc::new(PreAuth::new().expect("a thread"));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
@@ -252,12 +252,12 @@ mod tests {
         let (mut socket, queue) = (preauth.socket(accepted, peer.ip()), preauth.queue(peer.ip()));
         let read = preauth.run(async move {
             let ahead = queue.lock().await;
-            socket.read_exact(&mut vec![0; FREE_BYTES + 1]).await.expect("at once");
+            socket.read_exact(&mut vec![0; UNTHROTTLED_BYTES + 1]).await.expect("at once");
             assert!(futures::poll!(Box::pin(socket.read_u8())).is_pending(), "it is not its turn");
             drop(ahead);
             socket.read_u8().await.expect("in its turn")
         });
-        client.write_all(&vec![7; FREE_BYTES + 2]).await.expect("written");
+        client.write_all(&vec![7; UNTHROTTLED_BYTES + 2]).await.expect("written");
         assert_eq!(read.await, Some(7));
     }
 }

@@ -11,10 +11,10 @@ use features::{Features, Gate, Version};
 pub const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const WORKLOADS: &str = "scheduling.k8s.io/v1alpha2";
 /// The default groups that can be disabled. The API server, kubelets or network daemons depend on the others.
-const DISPENSABLE_GROUPS: [&str; 3] = ["apps", "autoscaling", "batch"];
+const OPTIONAL_GROUPS: [&str; 3] = ["apps", "autoscaling", "batch"];
 
-fn dispensable() -> impl Iterator<Item = Resource> {
-    api::resources::all().into_iter().filter(|row| DISPENSABLE_GROUPS.contains(&&*row.group))
+fn optional_resources() -> impl Iterator<Item = Resource> {
+    api::resources::all().into_iter().filter(|row| OPTIONAL_GROUPS.contains(&&*row.group))
 }
 
 /// Returns the optional beta resources whose gates are on.
@@ -54,12 +54,12 @@ pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result
             (WORKLOADS | "api/alpha" | "api/beta", _) | ("api/ga" | "api/v1", true) => {}
             _ if is_on == is_served && !name.starts_with("api/") => {}
             _ if betas.iter().any(|row| row.api_version() == name || resource_name(row) == name) => {}
-            _ if dispensable().any(|row| row.api_version() == name || resource_name(&row) == name) => {}
+            _ if optional_resources().any(|row| row.api_version() == name || resource_name(&row) == name) => {}
             // Only the gate and the version decide whether this group is served.
             ("storagemigration.k8s.io/v1", false) => {}
             _ => bail!(
                 "--runtime-config={entry}: only {optional} can be enabled, and only they and the groups {} disabled",
-                DISPENSABLE_GROUPS.join(", ")
+                OPTIONAL_GROUPS.join(", ")
             ),
         }
         entries.push((name, is_on));
@@ -80,7 +80,7 @@ pub fn beta_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>, fea
 pub fn disabled_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>) -> Vec<Resource> {
     let entries = runtime_config.into_iter().filter_map(|entry| parse(entry).ok());
     let negated = Vec::from_iter(entries.map(|(name, is_on)| (name, !is_on)));
-    dispensable().filter(|row| setting(&negated, &[&resource_name(row), &row.api_version()])).collect()
+    optional_resources().filter(|row| setting(&negated, &[&resource_name(row), &row.api_version()])).collect()
 }
 
 /// Waits for the caches, and fails if a disabled resource has objects.
@@ -89,7 +89,7 @@ pub fn disabled_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>)
 /// orphan them.
 pub async fn check_disabled_are_empty(api: &dyn Listers) -> anyhow::Result<()> {
     api.caches().wait_loaded().await;
-    for kind in api.builtin().unreachable() {
+    for kind in api.builtin().unserved_kinds() {
         let (count, resource) = (api.cached(&kind.storage_path).len(), kind.row.group_resource());
         ensure!(count == 0, "--runtime-config disables {resource}, but {count} still exist; delete them first");
     }
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_may_be_asked_to_be_as_they_are() {
+    fn versions_may_be_set_to_their_defaults() {
         let check = |given: &str, expected: Option<bool>| {
             let entries: Vec<String> = given.split(',').map(str::to_owned).collect();
             assert_eq!(serves_workloads(&entries, true).ok(), expected, "{given}");

@@ -46,10 +46,10 @@ use crate::state_collector::StateCollector;
 use crate::{request_tracing, serve};
 
 /// How often the health checks probe the store.
-const STORE_CHECK: Duration = Duration::from_secs(5);
-const FRESH_CHECK: Duration = Duration::from_secs(10);
+const STORE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const FRESHNESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The probe interval while the store is down.
-const STORE_RETRY: Duration = Duration::from_millis(100);
+const STORE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Server {
     api: Arc<Api>,
@@ -69,13 +69,13 @@ struct Checks {
 }
 
 impl Server {
-    /// Builds a server that drains when `leaving` is cancelled. Needs a runtime; binds nothing.
+    /// Builds a server that drains when `shutdown_requested` is cancelled. Needs a runtime; binds nothing.
     ///
     /// # Errors
     /// Fails if a file that the configuration names cannot be loaded.
-    pub async fn new(mut config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
+    pub async fn new(mut config: Config, shutdown_requested: CancellationToken) -> anyhow::Result<Self> {
         apiserver_auth::authn::jwt_provider::install();
-        let stop = daemon::shutdown::after(config.flags.shutdown_delay_duration, &leaving);
+        let stop = daemon::shutdown::after(config.flags.shutdown_delay_duration, &shutdown_requested);
         let mut clients = ClientTrust::load(&config.flags.client_ca_file).context("failed to load --client-ca-file")?;
         if let Some(rules) = &config.front_proxies {
             clients = clients.with_front_proxy(&rules.ca).context("failed to load --requestheader-client-ca-file")?;
@@ -121,13 +121,13 @@ impl Server {
         let services = ServiceAllocator::new(&config.service_ranges, config.flags.service_node_port_range);
         if config.endpoint_reconciler != control_plane::EndpointReconciler::Lease {
             // Without leases the servers cannot be counted, so node ports are always allocated under the lock.
-            services.note_servers(usize::MAX);
+            services.set_server_count(usize::MAX);
         }
         let metrics = Metrics::register(health.metrics());
         let history = Recorder::new(config.flags.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
-        tasks.spawn(free_patterns());
+        tasks.spawn(evict_unused_regexes());
         tasks.spawn(manifests.watch(health.metrics()));
         let config_maps = caches.get("configmaps").context("internal error: ConfigMaps are not registered")?;
         let revocations = Revocations::new(config_maps.clone());
@@ -174,17 +174,17 @@ impl Server {
             crds_served: tokio::sync::watch::Sender::new(0),
             write_locks: KeyedMutex::default(),
             dynamic_config,
-            webhooks: Clients::via(egress),
+            webhooks: Clients::with_egress(egress),
             quota_evaluator: QuotaEvaluator::default(),
             aggregated,
             peers,
             metrics,
-            leaving,
+            shutdown_requested,
             stop,
         });
         let started =
             Arc::new(Checks { store: Mutex::new(Some("etcd has not responded yet".to_owned())), ..Checks::default() });
-        checks(&api, &started);
+        register_health_checks(&api, &started);
         api.health.metrics().register(|all| all.register_collector(Box::new(StateCollector(Arc::downgrade(&api)))));
         let preauth = PreAuth::new().context("failed to start the pre-authentication thread")?;
         Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, preauth, tasks, started })
@@ -207,13 +207,13 @@ impl Server {
         let (stop, grace) = (api.stop.clone(), api.config.flags.shutdown_grace_period);
         let serving = async {
             let served = serve::run(listener, self.tls, chain, stop, grace).await;
-            served.inspect_err(|_| api.leaving.cancel()).context("cannot accept connections")
+            served.inspect_err(|_| api.shutdown_requested.cancel()).context("cannot accept connections")
         };
         let leases = api.leases();
         let served = tokio::select! {
             Err(reason) = leases.started() => Err(anyhow::Error::msg(reason)),
             Err(error) = crate::runtime_config::check_disabled_are_empty(&*api) => Err(error),
-            (served, ()) = async { tokio::join!(serving, control_plane::leave(&*api, &api.leaving)) } => served,
+            (served, ()) = async { tokio::join!(serving, control_plane::remove_own_endpoint(&*api, &api.shutdown_requested)) } => served,
             Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("an API server background task panicked"),
         };
         daemon::notify::stopping();
@@ -262,7 +262,7 @@ fn backend(flags: &Flags, dialer: Dialer) -> Result<Backend, tls::Error> {
     Ok(Backend::new(Arc::new(kubelet), Arc::new(unverified), dialer))
 }
 
-fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
+fn register_health_checks(api: &Arc<Api>, started: &Arc<Checks>) {
     let known = started.clone();
     api.health.live("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
     let known = started.clone();
@@ -272,7 +272,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     api.separate_stores.register(&api.health);
     let (caches, leases) = (api.caches.clone(), api.leases());
     api.health.ready("informer-sync", move || {
-        caches.check_following()?;
+        caches.check_not_stalled()?;
         if !caches.is_loaded() {
             return Err("watch caches are not loaded yet".to_owned());
         }
@@ -282,9 +282,9 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
         let store = api.store.clone();
         api.health.ready("kms-providers", move || store.encryption_health());
     }
-    let leaving = api.leaving.clone();
+    let shutdown_requested = api.shutdown_requested.clone();
     api.health.ready("shutdown", move || {
-        if leaving.is_cancelled() { Err("process is shutting down".to_owned()) } else { Ok(()) }
+        if shutdown_requested.is_cancelled() { Err("process is shutting down".to_owned()) } else { Ok(()) }
     });
 }
 
@@ -303,12 +303,12 @@ async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
 /// server may get no such request.
 async fn keep_fresh(caches: &Caches) -> Infallible {
     loop {
-        tokio::time::sleep(FRESH_CHECK).await;
+        tokio::time::sleep(FRESHNESS_CHECK_INTERVAL).await;
         drop(caches.fresh().await);
     }
 }
 
-async fn free_patterns() {
+async fn evict_unused_regexes() {
     const INTERVAL: Duration = Duration::from_secs(300);
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -323,7 +323,7 @@ where
 {
     loop {
         let failed = probe().await;
-        let pause = if failed.is_some() { STORE_RETRY } else { STORE_CHECK };
+        let pause = if failed.is_some() { STORE_RETRY_INTERVAL } else { STORE_CHECK_INTERVAL };
         *known.lock() = failed;
         tokio::time::sleep(pause).await;
     }
@@ -340,7 +340,7 @@ mod tests {
     /// Regression test: the store was once noticed five seconds late, which delayed readiness by as much.
     #[tokio::test(start_paused = true)]
     async fn a_store_that_comes_up_later_is_seen_at_once() {
-        let (asked, known, begun) = (AtomicU32::new(0), Mutex::new(Some("not reached yet".to_owned())), Instant::now());
+        let (asked, known, start) = (AtomicU32::new(0), Mutex::new(Some("not reached yet".to_owned())), Instant::now());
         let probe = || {
             let nth = asked.fetch_add(1, Ordering::Relaxed);
             std::future::ready((nth < 3).then(|| "reading from etcd".to_owned()))
@@ -354,6 +354,6 @@ mod tests {
             never = probe_forever(probe, &known) => match never {},
             () = seen => {}
         }
-        assert!(begun.elapsed() < STORE_CHECK, "{:?}", begun.elapsed());
+        assert!(start.elapsed() < STORE_CHECK_INTERVAL, "{:?}", start.elapsed());
     }
 }

@@ -58,13 +58,13 @@ impl Flags {
         let policy = self.tls_policy.policy()?;
         let (cert, key) = match self.tls_cert_file.clone().zip(self.tls_private_key_file.clone()) {
             Some(given) => given,
-            None => own(&self.cert_dir, addresses).with_context(|| {
+            None => self_signed_files(&self.cert_dir, addresses).with_context(|| {
                 format!("cannot set up a serving certificate in --cert-dir={}", self.cert_dir.display())
             })?,
         };
-        let mut all = Certificates { usual: ReloadingCert::load(&cert, &key)?, named: Vec::new() };
-        let usual = all.usual.clone();
-        health.only(&["healthz", "livez"], "loopback-serving-certificate", move || check_expiry(&usual));
+        let mut all = Certificates { default: ReloadingCert::load(&cert, &key)?, named: Vec::new() };
+        let default = all.default.clone();
+        health.only(&["healthz", "livez"], "loopback-serving-certificate", move || check_expiry(&default));
         for given in &self.tls_sni_cert_key {
             all.add(given).with_context(|| format!("invalid --tls-sni-cert-key={given}"))?;
         }
@@ -84,7 +84,7 @@ fn check_expiry(cert: &ReloadingCert) -> Result<(), String> {
 
 /// Returns the certificate and key in `dir`, generating them if necessary. The certificate is renamed into place last,
 /// so an interrupted start leaves nothing that the next one would use.
-fn own(dir: &Path, addresses: &[IpAddr]) -> anyhow::Result<(PathBuf, PathBuf)> {
+fn self_signed_files(dir: &Path, addresses: &[IpAddr]) -> anyhow::Result<(PathBuf, PathBuf)> {
     let [cert, key, unfinished] = ["crt", "key", "crt.new"].map(|end| dir.join(format!("apiserver.{end}")));
     if !cert.try_exists()? {
         let now = Timestamp::now();
@@ -104,7 +104,7 @@ fn own(dir: &Path, addresses: &[IpAddr]) -> anyhow::Result<(PathBuf, PathBuf)> {
 
 #[derive(Debug)]
 struct Certificates {
-    usual: Arc<ReloadingCert>,
+    default: Arc<ReloadingCert>,
     /// SNI certificates by lowercase host name, whose first label may be `*`.
     named: Vec<(String, Arc<ReloadingCert>)>,
 }
@@ -130,6 +130,6 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        hello.server_name().and_then(|name| self.of(name)).unwrap_or(&self.usual).resolve(hello)
+        hello.server_name().and_then(|name| self.of(name)).unwrap_or(&self.default).resolve(hello)
     }
 }

@@ -126,17 +126,18 @@ impl Startup {
             daemon::notify::ready();
         };
         let stop = &api.stop;
+        let config = &api.config;
         // `ready` is polled last, after every controller has started.
         tokio::join!(
             biased;
             crd::run(api.clone(), served, stop.clone()),
             flow_control::run(&*api, &api.flow, stop.clone()),
             aggregation::run(api.clone(), stop.clone()),
-            authentication::run(&*api, &api.config.flags.client_ca_file, api.config.front_proxies.as_ref(), stop.clone()),
-            control_plane::run(&*api, api.leaving.clone()),
+            authentication::run(&*api, &config.flags.client_ca_file, config.front_proxies.as_ref(), stop.clone()),
+            control_plane::run(&*api, api.shutdown_requested.clone()),
             identity_lease::run(&*api, stop.clone()),
             legacy_tokens::run(&*api),
-            stop.run_until_cancelled(api.config.flags.peers.run(&*api, api.peers.as_ref(), api.advertised())),
+            stop.run_until_cancelled(config.flags.peers.run(&*api, api.peers.as_ref(), api.advertised())),
             control_plane::repair_addresses(&*api, stop.clone()),
             control_plane::repair_node_ports(&*api, stop.clone()),
             stop.run_until_cancelled(ready),

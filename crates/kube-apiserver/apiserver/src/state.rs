@@ -82,7 +82,7 @@ pub struct Api {
     pub aggregated: Aggregated,
     pub(crate) peers: Option<PeerProxy>,
     /// Cancelled when shutdown is requested. `stop` follows after `--shutdown-delay-duration`.
-    pub leaving: CancellationToken,
+    pub shutdown_requested: CancellationToken,
     /// Cancelled when the server drains: watches end then.
     pub stop: CancellationToken,
 }
@@ -99,7 +99,7 @@ impl WebhookTransport for Api {
     }
 
     fn sync_services(&self) -> BoxFuture<'_, Result<(), ApiError>> {
-        Box::pin(self.caches.own_writes(self.cached("services/specs")))
+        Box::pin(self.caches.wait_for_own_writes(self.cached("services/specs")))
     }
 
     fn resolve_service(&self, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError> {
@@ -130,8 +130,8 @@ impl Storage for Api {
         self.config.flags.event_ttl
     }
 
-    fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant) {
-        self.metrics.stored(operation, row, begun);
+    fn record_write(&self, operation: &'static str, row: &Resource, start: Instant) {
+        self.metrics.record_store_write(operation, row, start);
     }
 
     fn record_commit(&self, kind: &Kind, revision: u64) {
@@ -171,7 +171,7 @@ impl AdmissionContext for Api {
 
     fn aggregated_resource(&self, kind: &schema::Gvk) -> Option<(String, bool)> {
         let versions = self.aggregated.versions();
-        let state = versions.remotes().find(|it| *it.group == *kind.group && *it.version == *kind.version)?.known();
+        let state = versions.remotes().find(|it| *it.group == *kind.group && *it.version == *kind.version)?.state();
         let found = state.resources.iter().flatten().find(|it| it["responseKind"]["kind"] == *kind.kind)?;
         Some((found["resource"].as_str()?.to_owned(), found["scope"] == "Namespaced"))
     }
@@ -264,7 +264,7 @@ impl ControlPlaneContext for Api {
 impl CrdContext for Api {
     fn set_catalog(&self, catalog: Arc<Catalog>) {
         let old = self.catalogs.swap(catalog.clone());
-        self.metrics.forget_deleted(&old.table, &catalog.table);
+        self.metrics.remove_deleted_resources(&old.table, &catalog.table);
     }
 
     fn report_served(&self, revision: u64) {

@@ -26,7 +26,7 @@ impl Collector for StateCollector {
             gauges(&mut encoder, "apiserver_storage_override_up", "1 if the etcd override responds, else 0.", up)?;
         }
         let versions = api.aggregated.versions();
-        let others = versions.remotes().map(|other| ([("name", &*other.name)], (!other.known().available).into()));
+        let others = versions.remotes().map(|other| ([("name", &*other.name)], (!other.state().available).into()));
         gauges(&mut encoder, "aggregator_unavailable_apiservice", "1 if the APIService is unavailable, else 0.", others)
     }
 }

@@ -31,7 +31,7 @@ pub struct Limit {
 }
 
 impl Limit {
-    pub(crate) fn takes(&self, key: &str, now: Instant) -> bool {
+    pub(crate) fn try_take_token(&self, key: &str, now: Instant) -> bool {
         let (mut full_at, step) = (self.full_at.lock(), Duration::from_secs(1) / self.qps.get());
         let at = full_at.get(key).map_or(now, |at| now.max(*at)) + step;
         if at > now + step * self.burst.get() {
@@ -40,12 +40,12 @@ impl Limit {
         let room = if self.cache_size == 0 { CACHE_SIZE } else { self.cache_size };
         if full_at.insert(key.to_owned(), at).is_none() && full_at.len() > room {
             // Evict the key whose bucket is fullest, which loses the least state.
-            let quiet = full_at
+            let fullest = full_at
                 .iter()
                 .filter(|(other, _)| *other != key)
                 .min_by_key(|(_, at)| **at)
                 .map(|(key, _)| key.clone());
-            quiet.and_then(|quiet| full_at.remove(&quiet));
+            fullest.and_then(|fullest| full_at.remove(&fullest));
         }
         true
     }
@@ -60,9 +60,9 @@ mod tests {
     #[test]
     fn a_burst_and_then_the_rate_for_each_key() {
         let limit = json!({"type": "User", "qps": 10, "burst": 2, "cacheSize": 2});
-        let (limit, begun): (Limit, _) = (serde_json::from_value(limit).expect("a limit"), Instant::now());
+        let (limit, start): (Limit, _) = (serde_json::from_value(limit).expect("a limit"), Instant::now());
         let asked = [("a", 0), ("a", 0), ("a", 99), ("b", 99), ("a", 100), ("a", 100), ("c", 100), ("a", 100)];
-        let taken = asked.map(|(key, millis)| limit.takes(key, begun + Duration::from_millis(millis)));
+        let taken = asked.map(|(key, millis)| limit.try_take_token(key, start + Duration::from_millis(millis)));
         assert_eq!((taken, limit.full_at.lock().len()), ([true, true, false, true, true, false, true, false], 2));
     }
 }

@@ -127,24 +127,24 @@ impl Settings {
             }
             let name = entry.name.clone();
             settings
-                .take(entry, path)
+                .add_plugin(entry, path)
                 .with_context(|| format!("{}: invalid configuration of admission plugin {name}", path.display()))?;
         }
         Ok(settings)
     }
 
-    fn take(&mut self, entry: Entry, from: &Path) -> anyhow::Result<()> {
+    fn add_plugin(&mut self, entry: Entry, from: &Path) -> anyhow::Result<()> {
         match entry.name.as_str() {
             "PodSecurity" => self.pod_security = PodSecurity::new(entry.read(from, "PodSecurityConfiguration")?)?,
             "EventRateLimit" => self.event_limits = entry.read::<LimitsFile>(from, "Configuration")?.limits,
             "MutatingAdmissionWebhook" => {
-                self.for_mutating = self.take_webhooks(PluginName::MutatingAdmissionWebhook, entry, from)?
+                self.for_mutating = self.add_webhooks(PluginName::MutatingAdmissionWebhook, entry, from)?
             }
             "ValidatingAdmissionWebhook" => {
-                self.for_validating = self.take_webhooks(PluginName::ValidatingAdmissionWebhook, entry, from)?
+                self.for_validating = self.add_webhooks(PluginName::ValidatingAdmissionWebhook, entry, from)?
             }
-            "MutatingAdmissionPolicy" => self.take_policies(PluginName::MutatingAdmissionPolicy, entry, from)?,
-            "ValidatingAdmissionPolicy" => self.take_policies(PluginName::ValidatingAdmissionPolicy, entry, from)?,
+            "MutatingAdmissionPolicy" => self.add_policies(PluginName::MutatingAdmissionPolicy, entry, from)?,
+            "ValidatingAdmissionPolicy" => self.add_policies(PluginName::ValidatingAdmissionPolicy, entry, from)?,
             "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::new(entry.section(from)?)?),
             "ResourceQuota" => self.limited_resources = entry.limited_resources(from)?,
             "PodNodeSelector" => self.node_selectors = NodeSelectors::new(entry.section(from)?)?,
@@ -161,7 +161,7 @@ impl Settings {
     }
 
     /// Records the manifest directory of a webhook plugin, and returns its credentials.
-    fn take_webhooks(&mut self, plugin: PluginName, entry: Entry, from: &Path) -> anyhow::Result<Users> {
+    fn add_webhooks(&mut self, plugin: PluginName, entry: Entry, from: &Path) -> anyhow::Result<Users> {
         let file: WebhooksFile = entry.read(from, "WebhookAdmissionConfiguration")?;
         self.add_manifest_dir(plugin, file.static_manifests_dir)?;
         let Some(path) = non_empty(file.kube_config_file) else { return Ok(Users::default()) };
@@ -169,7 +169,7 @@ impl Settings {
         Users::read(&path)
     }
 
-    fn take_policies(&mut self, plugin: PluginName, entry: Entry, from: &Path) -> anyhow::Result<()> {
+    fn add_policies(&mut self, plugin: PluginName, entry: Entry, from: &Path) -> anyhow::Result<()> {
         let file: PoliciesFile = entry.read(from, &format!("{plugin:?}Configuration"))?;
         self.add_manifest_dir(plugin, file.static_manifests_dir)
     }

@@ -57,7 +57,7 @@ impl ImagePolicy {
     /// Returns the status of an ImageReview, from the cache or the backend.
     pub async fn review(&self, review: &Value) -> Result<Value, String> {
         let ttl = |status: &Value| if status["allowed"] == true { self.allow_ttl } else { self.deny_ttl };
-        self.responses.ask(&self.backend, review, ttl).await
+        self.responses.get_or_fetch(&self.backend, review, ttl).await
     }
 }
 

@@ -15,10 +15,10 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use self::file::Settings;
 
 /// Plugins that are on by default upstream, but active only with feature gates that cannot be enabled here.
-const GATED: [&str; 1] = ["JobValidation"];
+const GATED_PLUGINS: [&str; 1] = ["JobValidation"];
 
 /// Upstream's deprecated plugins, which are not implemented.
-const MISSING: [&str; 2] = ["AlwaysAdmit", "AlwaysDeny"];
+const UNIMPLEMENTED_PLUGINS: [&str; 2] = ["AlwaysAdmit", "AlwaysDeny"];
 
 /// An admission plugin that flags can enable and disable, by its upstream name.
 ///
@@ -115,9 +115,9 @@ impl NamedPlugin {
 
 fn enabled_plugin() -> impl TypedValueParser<Value = NamedPlugin> {
     let names = PluginName::value_variants().iter().map(|plugin| plugin.as_str());
-    let missing = MISSING.map(|name| PossibleValue::new(name).hide(true));
-    PossibleValuesParser::new(names.chain(GATED).map(PossibleValue::new).chain(missing)).try_map(|name| {
-        if MISSING.contains(&&*name) {
+    let missing = UNIMPLEMENTED_PLUGINS.map(|name| PossibleValue::new(name).hide(true));
+    PossibleValuesParser::new(names.chain(GATED_PLUGINS).map(PossibleValue::new).chain(missing)).try_map(|name| {
+        if UNIMPLEMENTED_PLUGINS.contains(&&*name) {
             Err("this admission plugin is deprecated upstream and is not implemented")
         } else {
             Ok(NamedPlugin::new(name))
@@ -128,7 +128,7 @@ fn enabled_plugin() -> impl TypedValueParser<Value = NamedPlugin> {
 /// Also accepts the deprecated upstream plugins that are not implemented, and so are always disabled.
 fn disabled_plugin(name: &str) -> Result<NamedPlugin, &'static str> {
     let plugin = NamedPlugin::new(name.to_owned());
-    if plugin.id.is_some() || GATED.contains(&name) || MISSING.contains(&name) {
+    if plugin.id.is_some() || GATED_PLUGINS.contains(&name) || UNIMPLEMENTED_PLUGINS.contains(&name) {
         Ok(plugin)
     } else {
         Err("unknown admission plugin")

@@ -53,7 +53,7 @@ pub struct Prepared {
     pub mutating_policies: Vec<Bound<Mutation>>,
     pub validating_policies: Vec<Bound<Validation>>,
     /// The compiled policies, for reuse by the next snapshot.
-    known: (CompiledPolicies<Mutation>, CompiledPolicies<Validation>),
+    compiled: (CompiledPolicies<Mutation>, CompiledPolicies<Validation>),
 }
 
 impl DynamicConfig {
@@ -67,7 +67,7 @@ impl DynamicConfig {
     /// Returns the snapshot of the current caches, which includes this server's own writes.
     pub async fn current(&self, caches: &Caches) -> Result<Arc<Prepared>, ApiError> {
         for source in &self.sources {
-            caches.own_writes(source).await?;
+            caches.wait_for_own_writes(source).await?;
         }
         let prepared = self.prepared.load_full();
         if prepared.revisions == Some(self.revisions()) {
@@ -97,8 +97,8 @@ impl DynamicConfig {
             let configuration = entry.typed::<ValidatingWebhookConfiguration>()?;
             Ok(configuration.webhooks.into_iter().flatten().map(as_mutating).collect())
         };
-        let (mutating_policies, known_mutating) = policy::ready(changing, changing_bindings, &last.known.0);
-        let (validating_policies, known_validating) = policy::ready(judging, judging_bindings, &last.known.1);
+        let (mutating_policies, known_mutating) = policy::compile_all(changing, changing_bindings, &last.compiled.0);
+        let (validating_policies, known_validating) = policy::compile_all(judging, judging_bindings, &last.compiled.1);
         for (cache, seen) in [mutating, validating].into_iter().zip(last.revisions.unwrap_or_default().caches) {
             for entry in cache.all().iter().filter(|entry| entry.revision > seen) {
                 log_ineffective_rules(&cache.kind, &entry.value());
@@ -113,11 +113,11 @@ impl DynamicConfig {
         let static_validating = loaded(PluginName::ValidatingAdmissionPolicy).validating_policies.clone();
         Prepared {
             revisions: Some(revisions),
-            mutating: webhooks(PluginName::MutatingAdmissionWebhook, ready(mutating, of_mutating)),
-            validating: webhooks(PluginName::ValidatingAdmissionWebhook, ready(validating, of_validating)),
+            mutating: webhooks(PluginName::MutatingAdmissionWebhook, compile_webhooks(mutating, of_mutating)),
+            validating: webhooks(PluginName::ValidatingAdmissionWebhook, compile_webhooks(validating, of_validating)),
             mutating_policies: static_mutating.into_iter().chain(mutating_policies).collect(),
             validating_policies: static_validating.into_iter().chain(validating_policies).collect(),
-            known: (known_mutating, known_validating),
+            compiled: (known_mutating, known_validating),
         }
     }
 }
@@ -147,7 +147,10 @@ impl Prepared {
 }
 
 /// Prepares the webhooks, ordered by the name of their configuration and then as it lists them.
-fn ready(cache: &Cache, webhooks: impl Fn(&Entry) -> Result<Vec<MutatingWebhook>, serde_json::Error>) -> Vec<Webhook> {
+fn compile_webhooks(
+    cache: &Cache,
+    webhooks: impl Fn(&Entry) -> Result<Vec<MutatingWebhook>, serde_json::Error>,
+) -> Vec<Webhook> {
     let of_entry = |entry: &Arc<Entry>| {
         let hooks = webhooks(entry).unwrap_or_else(|error| {
             tracing::error!(

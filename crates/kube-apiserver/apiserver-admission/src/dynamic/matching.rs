@@ -46,7 +46,7 @@ pub struct Criteria {
 impl Criteria {
     pub fn of_webhook(hook: &MutatingWebhook) -> Self {
         Self {
-            rules: Some(hook.rules.iter().flatten().cloned().map(nameless).collect()),
+            rules: Some(hook.rules.iter().flatten().cloned().map(for_any_name).collect()),
             excluded: Vec::new(),
             equivalent: hook.match_policy.as_deref() != Some("Exact"),
             namespaces: selector(&hook.namespace_selector),
@@ -65,24 +65,24 @@ impl Criteria {
     }
 
     /// Returns the index of the version in which the rules match the request, if they do.
-    pub fn version(&self, asked: &RuleAttributes<'_>) -> Option<usize> {
-        if self.first(&self.excluded, asked).is_some() {
+    pub fn version(&self, attrs: &RuleAttributes<'_>) -> Option<usize> {
+        if self.first_match(&self.excluded, attrs).is_some() {
             return None;
         }
         match &self.rules {
-            Some(rules) => self.first(rules, asked),
+            Some(rules) => self.first_match(rules, attrs),
             None => Some(0),
         }
     }
 
     /// Prefers the version of the request. Otherwise the first matching rule decides.
-    fn first(&self, rules: &[NamedRuleWithOperations], asked: &RuleAttributes<'_>) -> Option<usize> {
-        let (own, others) = asked.resources.split_first()?;
-        if rules.iter().any(|rule| covers(rule, asked, own)) {
+    fn first_match(&self, rules: &[NamedRuleWithOperations], attrs: &RuleAttributes<'_>) -> Option<usize> {
+        let (own, others) = attrs.resources.split_first()?;
+        if rules.iter().any(|rule| covers(rule, attrs, own)) {
             return Some(0);
         }
         let others = if self.equivalent { others } else { &[] };
-        let fits = |rule| others.iter().position(|other| covers(rule, asked, other));
+        let fits = |rule| others.iter().position(|other| covers(rule, attrs, other));
         rules.iter().find_map(fits).map(|at| at + 1)
     }
 }
@@ -94,29 +94,29 @@ fn selector(given: &Option<LabelSelector>) -> Selector {
     given.and_then(Result::ok).unwrap_or_else(Selector::everything)
 }
 
-fn nameless(rule: RuleWithOperations) -> NamedRuleWithOperations {
+fn for_any_name(rule: RuleWithOperations) -> NamedRuleWithOperations {
     let RuleWithOperations { api_groups, api_versions, operations, resources, scope } = rule;
     NamedRuleWithOperations { api_groups, api_versions, operations, resources, scope, resource_names: None }
 }
 
-fn covers(rule: &NamedRuleWithOperations, asked: &RuleAttributes<'_>, resource: &Gvr) -> bool {
+fn covers(rule: &NamedRuleWithOperations, attrs: &RuleAttributes<'_>, resource: &Gvr) -> bool {
     let has = |list: &Option<Vec<String>>, wanted: &str| list.iter().flatten().any(|one| one == "*" || one == wanted);
     let scope = match rule.scope.as_deref() {
-        Some("Namespaced") => asked.namespaced(),
-        Some("Cluster") => !asked.namespaced(),
+        Some("Namespaced") => attrs.namespaced(),
+        Some("Cluster") => !attrs.namespaced(),
         _ => true,
     };
     let resources = rule.resources.iter().flatten().any(|one| {
         let (of, sub) = one.split_once('/').unwrap_or((one, ""));
-        (of == "*" || of == resource.resource) && (sub == "*" || sub == asked.subresource)
+        (of == "*" || of == resource.resource) && (sub == "*" || sub == attrs.subresource)
     });
     let names = rule.resource_names.as_deref().unwrap_or_default();
     scope
         && resources
-        && has(&rule.operations, asked.operation)
+        && has(&rule.operations, attrs.operation)
         && has(&rule.api_groups, &resource.group)
         && has(&rule.api_versions, &resource.version)
-        && (names.is_empty() || names.iter().any(|name| name == asked.name))
+        && (names.is_empty() || names.iter().any(|name| name == attrs.name))
 }
 
 #[cfg(test)]
@@ -137,8 +137,8 @@ mod tests {
         let parts: Vec<&str> = request.split(' ').collect();
         let resources: Vec<Gvr> = std::iter::once(&parts[1]).chain(others).map(|text| gvr(text)).collect();
         let (subresource, namespace) = (parts[2].trim_matches('-'), parts[3].trim_matches('-'));
-        let asked = RuleAttributes { operation: parts[0], resources: &resources, subresource, namespace, name: "x" };
-        assert_eq!(Criteria::of_policy(&matching).version(&asked), expected, "{matching:?} {request}");
+        let attrs = RuleAttributes { operation: parts[0], resources: &resources, subresource, namespace, name: "x" };
+        assert_eq!(Criteria::of_policy(&matching).version(&attrs), expected, "{matching:?} {request}");
     }
 
     fn rule(groups: &str, versions: &str, resources: &str, rest: Value) -> Value {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_of_the_same() {
+    fn equivalent_matches_other_versions() {
         let v1 = |policy: &str| {
             let mut rules = rule("autoscaling", "v1", "horizontalpodautoscalers", json!({}));
             rules["matchPolicy"] = policy.into();

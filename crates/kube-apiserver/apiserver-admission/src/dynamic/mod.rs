@@ -64,7 +64,7 @@ pub struct TransientRequest<'a> {
     pub request: &'a Request,
 }
 
-/// One write on its way through webhooks.
+/// The webhooks and policies of one write, and their reinvocation state.
 pub struct DynamicAdmission<'a> {
     prepared: Arc<Prepared>,
     subject: Subject<'a>,
@@ -89,64 +89,67 @@ impl<'a> DynamicAdmission<'a> {
         let Some(kind) = kind.filter(|kind| named && same(kind)) else { return Ok(None) };
         let mut subject = Subject::new(api, request, attributes.operation, kind, object, attributes.writer.dry_run);
         if let Some(options) = attributes.options {
-            subject.options = options.shown();
+            subject.options = options.to_admission_options();
         }
         Ok(Some(Self { prepared, subject, attributes, rounds: Reinvocation::default() }))
     }
 
     /// Converts a stored object to the version of the request.
-    async fn shown(&self, kept: Option<&Value>) -> Result<Option<Value>, ApiError> {
-        let Some(kept) = kept else { return Ok(None) };
+    async fn in_request_version(&self, stored: Option<&Value>) -> Result<Option<Value>, ApiError> {
+        let Some(stored) = stored else { return Ok(None) };
         match self.subject.subresource_kind {
-            Some(_) => Ok(Some(scale::to_owned_scale(self.attributes.kind, kept))),
-            None => conversion::served(self.subject.api, &self.subject.kinds[0], kept.clone()).await.map(Some),
+            Some(_) => Ok(Some(scale::to_scale_with_managers(self.attributes.kind, stored))),
+            None => conversion::served(self.subject.api, &self.subject.kinds[0], stored.clone()).await.map(Some),
         }
     }
 
     /// Returns whether a webhook or policy of `steps` has a rule that matches the request.
     pub(crate) fn has_rules(&self, steps: &[Step]) -> bool {
-        steps.iter().any(|step| self.prepared.has_rule_for(&self.subject.asked(), *step))
+        steps.iter().any(|step| self.prepared.has_rule_for(&self.subject.rule_attributes(), *step))
     }
 
     /// Copies the objects for the webhooks and policies of `steps`, unless none has a rule that matches the request.
-    async fn objects(&self, kept: Option<&Value>, steps: &[Step]) -> Result<Objects, ApiError> {
+    async fn objects(&self, stored: Option<&Value>, steps: &[Step]) -> Result<Objects, ApiError> {
         if !self.has_rules(steps) {
             return Ok(Objects { object: None, old: None });
         }
-        Ok(Objects { object: self.shown(kept).await?, old: self.shown(self.attributes.old).await? })
+        Ok(Objects {
+            object: self.in_request_version(stored).await?,
+            old: self.in_request_version(self.attributes.old).await?,
+        })
     }
 
     /// Lets policies and webhooks change the object. Returns whether a second round is needed.
-    pub async fn mutate(&mut self, kept: &mut Value) -> Result<bool, ApiError> {
-        let mut objects = self.objects(Some(kept), &[Step::Admit]).await?;
+    pub async fn mutate(&mut self, stored: &mut Value) -> Result<bool, ApiError> {
+        let mut objects = self.objects(Some(stored), &[Step::Admit]).await?;
         if !mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await? {
             return Ok(false);
         }
         let object = objects.object.expect("a webhook changes an object and never takes it away");
         let kind = self.attributes.kind;
         let mut new = match self.subject.subresource_kind {
-            Some(_) => scale::apply(&kind.row, kept, &object)?,
+            Some(_) => scale::apply(&kind.row, stored, &object)?,
             None => conversion::between_versions(self.subject.api, &self.subject.kinds[0], kind, object).await?,
         };
         kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
         // A mutation may not move the object to another namespace.
-        validation::settle_namespace(kind, &mut new, meta::namespace(kept))?;
-        restore_invalid_managed_fields(self.attributes.writer, kept, &mut new);
-        *kept = new;
+        validation::ensure_namespace(kind, &mut new, meta::namespace(stored))?;
+        restore_invalid_managed_fields(self.attributes.writer, stored, &mut new);
+        *stored = new;
         Ok(true)
     }
 
     /// Runs the second round, for webhooks and policies with `reinvocationPolicy: IfNeeded`.
-    pub async fn reinvoke(&mut self, kept: &mut Value, changed_here: bool) -> Result<(), ApiError> {
+    pub async fn reinvoke(&mut self, stored: &mut Value, changed_here: bool) -> Result<(), ApiError> {
         if changed_here {
             self.rounds.changed();
         }
-        self.rounds.begin_second();
-        self.mutate(kept).await.map(drop)
+        self.rounds.begin_second_round();
+        self.mutate(stored).await.map(drop)
     }
 
-    pub async fn validate(&self, kept: Option<&Value>) -> Result<(), ApiError> {
-        validate(&self.prepared, &self.subject, &self.objects(kept, &[Step::Validate]).await?).await
+    pub async fn validate(&self, stored: Option<&Value>) -> Result<(), ApiError> {
+        validate(&self.prepared, &self.subject, &self.objects(stored, &[Step::Validate]).await?).await
     }
 
     /// Runs mutating and validating webhooks and policies for a deletion. None of them can change it.
@@ -164,7 +167,7 @@ async fn configured_admission(api: &dyn DynamicContext) -> Result<Option<Arc<Pre
         return Ok(None);
     }
     // Namespace selectors must see the latest labels.
-    api.caches().own_writes(api.cached("namespaces")).await?;
+    api.caches().wait_for_own_writes(api.cached("namespaces")).await?;
     Ok(Some(prepared))
 }
 
@@ -174,13 +177,13 @@ async fn configured_admission(api: &dyn DynamicContext) -> Result<Option<Arc<Pre
 /// Fails if the admission configuration cannot be read.
 pub async fn has_transient_rules(call: &TransientRequest<'_>, object: &Value) -> Result<bool, ApiError> {
     let Some(prepared) = configured_admission(call.api).await? else { return Ok(false) };
-    let subject = passing(call, Operation::Create, object, false);
-    Ok([Step::Admit, Step::Validate].into_iter().any(|step| prepared.has_rule_for(&subject.asked(), step)))
+    let subject = subject_of(call, Operation::Create, object, false);
+    Ok([Step::Admit, Step::Validate].into_iter().any(|step| prepared.has_rule_for(&subject.rule_attributes(), step)))
 }
 
 /// Admits an object that is not stored, such as a binding, an eviction or the options of a stream. Returns it as
 /// mutated.
-pub async fn ask(
+pub async fn admit_transient(
     call: &TransientRequest<'_>,
     operation: Operation,
     object: Value,
@@ -191,7 +194,7 @@ pub async fn ask(
     Ok(object)
 }
 
-/// The mutating phase of [`ask`].
+/// The mutating phase of [`admit_transient`].
 pub async fn mutate_transient(
     call: &TransientRequest<'_>,
     operation: Operation,
@@ -199,19 +202,19 @@ pub async fn mutate_transient(
     dry_run: bool,
 ) -> Result<Value, ApiError> {
     if operation == Operation::Create {
-        validation::settle_namespace(call.kind, &mut object, &call.request.info.namespace)?;
+        validation::ensure_namespace(call.kind, &mut object, &call.request.info.namespace)?;
     }
     let Some(prepared) = configured_admission(call.api).await? else { return Ok(object) };
-    let subject = passing(call, operation, &object, dry_run);
+    let subject = subject_of(call, operation, &object, dry_run);
     let (mut objects, mut rounds) = (Objects { object: Some(object), old: None }, Reinvocation::default());
     if mutate(&prepared, &subject, &mut objects, &mut rounds).await? {
-        rounds.begin_second();
+        rounds.begin_second_round();
         mutate(&prepared, &subject, &mut objects, &mut rounds).await?;
     }
     Ok(objects.object.expect("a webhook changes an object and never takes it away"))
 }
 
-/// The validating phase of [`ask`].
+/// The validating phase of [`admit_transient`].
 pub async fn validate_transient(
     call: &TransientRequest<'_>,
     operation: Operation,
@@ -220,10 +223,10 @@ pub async fn validate_transient(
 ) -> Result<(), ApiError> {
     let Some(prepared) = configured_admission(call.api).await? else { return Ok(()) };
     let objects = Objects { object: Some(object.clone()), old: None };
-    validate(&prepared, &passing(call, operation, object, dry_run), &objects).await
+    validate(&prepared, &subject_of(call, operation, object, dry_run), &objects).await
 }
 
-fn passing<'a>(call: &TransientRequest<'a>, operation: Operation, object: &Value, dry_run: bool) -> Subject<'a> {
+fn subject_of<'a>(call: &TransientRequest<'a>, operation: Operation, object: &Value, dry_run: bool) -> Subject<'a> {
     Subject::new(call.api, call.request, operation, call.kind.clone(), object, dry_run)
 }
 
@@ -240,10 +243,14 @@ async fn mutate(
     let hooks = Box::pin(async {
         let mut any = false;
         for (index, hook) in prepared.mutating.iter().enumerate() {
-            let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
+            let Some(version) =
+                hook.matched_version(subject, objects).await?.filter(|_| rounds.should_invoke(&hook.id))
+            else {
+                continue;
+            };
             let turn = Invocation { round: rounds.number(), index, version };
             let changed = subject.request.wait_for_webhooks(hook.mutate(subject, objects, turn)).await?;
-            rounds.note(&hook.id, hook.reinvokes, changed);
+            rounds.record(&hook.id, hook.reinvokes, changed);
             any |= changed;
         }
         Ok(any)
@@ -259,7 +266,7 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
     let hooks = Box::pin(async {
         let mut asked = Vec::new();
         for (index, hook) in prepared.validating.iter().enumerate() {
-            if let Some(version) = hook.wants(subject, objects).await? {
+            if let Some(version) = hook.matched_version(subject, objects).await? {
                 asked.push(hook.validate(subject, objects, Invocation { round: 0, index, version }));
             }
         }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::subject::Subject;
 
-/// The kind that a policy names.
+/// Looks up a policy's `paramKind`.
 pub fn kind(api: &dyn Listers, named: &ParamKind) -> Result<Arc<Kind>, String> {
     let (version, name) = (named.api_version.as_deref().unwrap_or_default(), named.kind.as_deref().unwrap_or_default());
     api.catalog().by_type(version, name).cloned().ok_or_else(|| {
@@ -32,7 +32,7 @@ pub async fn collect(
     let (api, row) = (subject.api, &kind.row);
     let unknown = || format!("paramKind kind `{}, Kind={}` not known", row.api_version(), row.kind);
     let cache = api.cache(kind.storage_kind()).ok_or_else(unknown)?;
-    api.caches().own_writes(&cache).await.map_err(|e| e.to_string())?;
+    api.caches().wait_for_own_writes(&cache).await.map_err(|e| e.to_string())?;
     let namespace = namespace(row.namespaced(), reference, &subject.namespace)?;
     let found: Vec<Value> = match reference.name.as_deref().filter(|name| !name.is_empty()) {
         Some(name) => {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_parameters_are() {
+    fn parameter_namespaces() {
         let check = |namespaced: bool, given: &str, own: &str, expected: Option<&str>| {
             let reference = ParamRef { namespace: Some(given.to_owned()), ..ParamRef::default() };
             assert_eq!(namespace(namespaced, &reference, own).ok(), expected);

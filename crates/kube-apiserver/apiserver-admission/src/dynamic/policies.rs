@@ -7,7 +7,7 @@ use api::ApiError;
 use apiserver_model::blocking::run_blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::match_conditions;
-use apiserver_model::patch_operations::{Refused, apply_patch};
+use apiserver_model::patch_operations::{PatchError, apply_patch};
 use apiserver_request::audit::AuditContext;
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
@@ -20,7 +20,7 @@ use super::policy::{Binding, Body, Bound, Mutation, Policy, Validation};
 use super::reinvocation::Reinvocation;
 use super::subject::{Objects, Subject};
 
-const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
+const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
 /// Upstream's limit.
 const MAX_FAILURES: usize = 50;
 
@@ -47,7 +47,7 @@ impl Finding {
 #[derive(Default)]
 struct AuditAnnotations {
     /// A policy that is used several times may have several values for a key.
-    own: BTreeMap<String, BTreeSet<String>>,
+    by_key: BTreeMap<String, BTreeSet<String>>,
     failures: Vec<String>,
 }
 
@@ -62,10 +62,12 @@ impl AuditAnnotations {
         }
     }
 
-    fn tell(self, audit_context: &mut AuditContext) {
-        self.own.into_iter().for_each(|(key, values)| audit_context.annotate(key, Vec::from_iter(values).join(", ")));
+    fn write_to(self, audit_context: &mut AuditContext) {
+        self.by_key
+            .into_iter()
+            .for_each(|(key, values)| audit_context.annotate(key, Vec::from_iter(values).join(", ")));
         if !self.failures.is_empty() {
-            audit_context.annotate(FAILURES.to_owned(), format!("[{}]", self.failures.join(",")));
+            audit_context.annotate(FAILURE_ANNOTATION.to_owned(), format!("[{}]", self.failures.join(",")));
         }
     }
 }
@@ -87,7 +89,7 @@ struct Failure<'a> {
 }
 
 /// Returns the evaluations that apply to a write. A misconfigured binding does not affect the others.
-async fn uses<'a, R>(
+async fn evaluations<'a, R>(
     bound: &'a Bound<R>,
     subject: &Subject<'_>,
     objects: &Objects,
@@ -100,7 +102,7 @@ async fn uses<'a, R>(
     }
     let unusable =
         |why: String| vec![Err(Failure { binding: None, why: format!("failed to configure policy: {why}") })];
-    let version = match subject.fits(&bound.policy.criteria, objects) {
+    let version = match subject.matched_version(&bound.policy.criteria, objects) {
         Ok(Some(version)) => version,
         Ok(None) => return Vec::new(),
         Err(error) => return unusable(error.to_string()),
@@ -137,7 +139,7 @@ async fn params_of(
     objects: &Objects,
 ) -> Result<Vec<Value>, String> {
     if let Some(criteria) = &binding.criteria
-        && subject.fits(criteria, objects).map_err(|e| e.to_string())?.is_none()
+        && subject.matched_version(criteria, objects).map_err(|e| e.to_string())?.is_none()
     {
         return Ok(Vec::new());
     }
@@ -146,7 +148,7 @@ async fn params_of(
 
 impl<R> Evaluation<'_, R> {
     /// Returns the variables of the policy's `matchConditions`.
-    async fn given(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Variables, String> {
+    async fn condition_variables(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Variables, String> {
         let variables = subject.variables(objects, self.version).await;
         let mut variables = variables.map_err(|error| error.to_string())?;
         variables.bind("params", &self.param);
@@ -154,7 +156,7 @@ impl<R> Evaluation<'_, R> {
     }
 
     /// Adds what only the expressions after `matchConditions` can see.
-    fn define(&self, subject: &Subject<'_>, variables: &mut Variables) {
+    fn bind_policy_variables(&self, subject: &Subject<'_>, variables: &mut Variables) {
         subject.bind_matched(variables, self.version);
         for (name, expression) in &self.body.variables {
             variables.define(name, expression);
@@ -172,7 +174,7 @@ pub fn validate<'a>(
         let (mut verdict, mut notes) = (Ok(()), AuditAnnotations::default());
         for bound in policies {
             let policy = &*bound.policy;
-            for of in uses(bound, subject, objects).await {
+            for of in evaluations(bound, subject, objects).await {
                 let of = match of {
                     Ok(of) => of,
                     Err(_) if policy.ignores_failure => continue,
@@ -181,15 +183,15 @@ pub fn validate<'a>(
                         continue;
                     }
                 };
-                let (binding, begun) = (of.binding, Instant::now());
+                let (binding, start) = (of.binding, Instant::now());
                 for finding in evaluate(&of, policy, subject, objects, &mut notes).await {
                     for action in &binding.actions {
-                        subject.api.admission_metrics().finding(
+                        subject.api.admission_metrics().record_policy_failure(
                             &policy.name,
                             &binding.name,
                             finding.is_error,
                             action,
-                            begun,
+                            start,
                         );
                     }
                     notes.fail(&policy.name, binding, &finding);
@@ -205,7 +207,7 @@ pub fn validate<'a>(
                 }
             }
         }
-        subject.request.audit(|audit_context| notes.tell(audit_context));
+        subject.request.audit(|audit_context| notes.write_to(audit_context));
         verdict
     })
 }
@@ -218,16 +220,16 @@ async fn evaluate(
     notes: &mut AuditAnnotations,
 ) -> Vec<Finding> {
     let mut evaluate = |mut variables: Variables| {
-        if !match_conditions::hold(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))? {
+        if !match_conditions::all_true(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))? {
             return Ok(Vec::new());
         }
-        of.define(subject, &mut variables);
+        of.bind_policy_variables(subject, &mut variables);
         let mut found = findings(&of.body.rules, variables.with_cost_budget(COST_BUDGET), policy.ignores_failure);
         let variables = variables.with_cost_budget(COST_BUDGET);
         for (key, value) in &of.body.annotations {
             match value.json(variables) {
                 Ok(Value::String(text)) if !text.trim().is_empty() => {
-                    notes.own.entry(format!("{}/{key}", policy.name)).or_default().insert(text.trim().to_owned());
+                    notes.by_key.entry(format!("{}/{key}", policy.name)).or_default().insert(text.trim().to_owned());
                 }
                 Err(error) if !policy.ignores_failure => {
                     found.push(Finding { is_fatal: true, ..Finding::of(error.to_string()) })
@@ -237,7 +239,8 @@ async fn evaluate(
         }
         Ok(found)
     };
-    let outcome = of.given(subject, objects).await.and_then(|variables| run_blocking(|| evaluate(variables)));
+    let outcome =
+        of.condition_variables(subject, objects).await.and_then(|variables| run_blocking(|| evaluate(variables)));
     outcome.unwrap_or_else(|why| if policy.ignores_failure { Vec::new() } else { vec![Finding::of(why)] })
 }
 
@@ -261,7 +264,7 @@ fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) 
 fn denied<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, finding: Finding) -> ApiError {
     let by = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
     let why = format!("ValidatingAdmissionPolicy '{}'{by} denied request: {}", policy.name, finding.message);
-    let mut status = subject.refuse(&why).into_status();
+    let mut status = subject.forbidden(&why).into_status();
     let reason = finding.reason.unwrap_or_else(|| "Invalid".to_owned());
     status.code = Some(match reason.as_str() {
         "Forbidden" => 403,
@@ -291,15 +294,15 @@ pub fn mutate<'a>(
         let mut any = false;
         for bound in policies {
             let policy = &*bound.policy;
-            for of in uses(bound, subject, objects).await {
+            for of in evaluations(bound, subject, objects).await {
                 let failed = |binding: Option<&Binding>, why: &str| {
-                    if policy.ignores_failure { Ok(()) } else { Err(refused(subject, policy, binding, why)) }
+                    if policy.ignores_failure { Ok(()) } else { Err(mutation_error(subject, policy, binding, why)) }
                 };
                 match of {
-                    Ok(of) if !rounds.asks(&of.id) => {}
+                    Ok(of) if !rounds.should_invoke(&of.id) => {}
                     Ok(of) => {
                         let outcome = apply(&of, subject, objects, |why| failed(Some(of.binding), why)).await?;
-                        rounds.note(
+                        rounds.record(
                             &of.id,
                             of.body.reinvokes && outcome != Outcome::Skipped,
                             outcome == Outcome::Changed,
@@ -318,9 +321,9 @@ pub fn mutate<'a>(
     })
 }
 
-fn refused<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, why: &str) -> ApiError {
+fn mutation_error<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, why: &str) -> ApiError {
     let by = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
-    let mut status = subject.refuse(why).into_status();
+    let mut status = subject.forbidden(why).into_status();
     status.message = Some(format!("policy '{}'{by} denied request: {why}", policy.name));
     status.reason = Some("Invalid".to_owned());
     let cause = StatusCause { message: status.message.clone(), ..StatusCause::default() };
@@ -346,8 +349,8 @@ async fn apply(
     objects: &mut Objects,
     failed: impl Fn(&str) -> Result<(), ApiError>,
 ) -> Result<Outcome, ApiError> {
-    match of.given(subject, objects).await.and_then(|variables| {
-        match_conditions::hold(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))
+    match of.condition_variables(subject, objects).await.and_then(|variables| {
+        match_conditions::all_true(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))
     }) {
         Ok(true) => {}
         Ok(false) => return Ok(Outcome::Skipped),
@@ -361,7 +364,7 @@ async fn apply(
                     // As upstream, whatever the failure policy is.
                     subject.check_patched(&new, of.version)?;
                 }
-                subject.taken(&new, of.version).await.map_err(|error| error.to_string())
+                subject.decode_mutated(&new, of.version).await.map_err(|error| error.to_string())
             }
             failure => failure,
         };
@@ -380,9 +383,9 @@ async fn mutated(
     subject: &Subject<'_>,
     objects: &Objects,
 ) -> Result<Value, String> {
-    let shown = subject.shown_or_null(objects.object.as_ref(), of.version).await.map_err(|e| e.to_string())?;
-    let mut variables = of.given(subject, objects).await?;
-    of.define(subject, &mut variables);
+    let shown = subject.in_version_or_null(objects.object.as_ref(), of.version).await.map_err(|e| e.to_string())?;
+    let mut variables = of.condition_variables(subject, objects).await?;
+    of.bind_policy_variables(subject, &mut variables);
     let (Mutation::Patch(expression) | Mutation::Configuration(expression)) = mutation;
     let made = run_blocking(|| expression.json(&variables)).map_err(|e| e.to_string())?;
     if matches!(mutation, Mutation::Patch(_)) {
@@ -398,7 +401,7 @@ fn patched(object: Value, operations: Value) -> Result<Value, String> {
     let mut new = object.clone();
     match apply_patch(&mut new, &patch) {
         Ok(()) => Ok(new),
-        Err(Refused::Test(_)) => Ok(object),
+        Err(PatchError::Test(_)) => Ok(object),
         Err(error) => Err(format!("JSON Patch: {error}")),
     }
 }
@@ -421,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_a_broken_rule() {
+    fn an_invalid_rule_reports_its_error() {
         let mut variables = Variables::default();
         variables.bind("object", &json!({"replicas": 1}));
         let check = |rule: Validation, ignores_failure: bool, expected: &[&str]| {

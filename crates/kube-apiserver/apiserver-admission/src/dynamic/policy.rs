@@ -87,7 +87,7 @@ pub trait PolicyKind: Sized {
 }
 
 /// Returns the policies that have a binding, ordered by name, and the compiled policies to reuse after the next change.
-pub fn ready<R: PolicyKind>(
+pub fn compile_all<R: PolicyKind>(
     policies: &Cache,
     bindings: &Cache,
     known: &CompiledPolicies<R>,

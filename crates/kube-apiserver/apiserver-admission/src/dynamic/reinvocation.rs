@@ -6,38 +6,38 @@ use std::collections::HashSet;
 /// one changed the object.
 #[derive(Debug, Default)]
 pub struct Reinvocation {
-    second: bool,
-    asked: HashSet<String>,
+    is_second_round: bool,
+    invoked: HashSet<String>,
     due: HashSet<String>,
 }
 
 impl Reinvocation {
     /// Returns the number of the round, counting from 0.
     pub fn number(&self) -> usize {
-        self.second.into()
+        self.is_second_round.into()
     }
 
-    pub fn asks(&self, id: &str) -> bool {
-        !self.second || self.due.contains(id)
+    pub fn should_invoke(&self, id: &str) -> bool {
+        !self.is_second_round || self.due.contains(id)
     }
 
     /// Records an invocation, and whether it changed the object.
-    pub fn note(&mut self, id: &str, reinvokes: bool, changed: bool) {
+    pub fn record(&mut self, id: &str, reinvokes: bool, changed: bool) {
         if changed {
             self.changed();
         }
         if reinvokes {
-            self.asked.insert(id.to_owned());
+            self.invoked.insert(id.to_owned());
         }
     }
 
     /// Records that the object has changed since the invocations so far.
     pub fn changed(&mut self) {
-        self.due.extend(self.asked.drain());
+        self.due.extend(self.invoked.drain());
     }
 
-    pub fn begin_second(&mut self) {
-        self.second = true;
+    pub fn begin_second_round(&mut self) {
+        self.is_second_round = true;
     }
 }
 
@@ -46,17 +46,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_asked_before_a_change_is_asked_again() {
+    fn a_change_reinvokes_earlier_webhooks() {
         let mut rounds = Reinvocation::default();
-        rounds.note("a", true, true);
-        rounds.note("never", false, false);
-        rounds.note("b", true, true);
-        rounds.note("c", true, false);
-        assert!(rounds.asks("anybody"));
-        rounds.begin_second();
-        assert_eq!(["a", "never", "b", "c"].map(|id| rounds.asks(id)), [true, false, false, false]);
+        rounds.record("a", true, true);
+        rounds.record("never", false, false);
+        rounds.record("b", true, true);
+        rounds.record("c", true, false);
+        assert!(rounds.should_invoke("anybody"));
+        rounds.begin_second_round();
+        assert_eq!(["a", "never", "b", "c"].map(|id| rounds.should_invoke(id)), [true, false, false, false]);
         // The server's own plugins have changed it, too.
         rounds.changed();
-        assert_eq!(["a", "never", "b", "c"].map(|id| rounds.asks(id)), [true, false, true, true]);
+        assert_eq!(["a", "never", "b", "c"].map(|id| rounds.should_invoke(id)), [true, false, true, true]);
     }
 }

@@ -57,7 +57,7 @@ struct Response {
 }
 
 #[derive(Debug)]
-pub struct Answer {
+pub struct Verdict {
     pub allowed: bool,
     pub status: Option<Status>,
     /// The patch operations, not validated yet. Empty for a denial.
@@ -67,7 +67,7 @@ pub struct Answer {
 }
 
 /// Decodes and validates the response to the request `uid`.
-pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Result<Answer, String> {
+pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Result<Verdict, String> {
     let review: Review = serde_json::from_slice(bytes).map_err(|e| format!("json parse error: {e}"))?;
     let response = review.response.ok_or("webhook response was absent")?;
     if version == Version::V1 {
@@ -96,7 +96,7 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
             (None, Some(_)) => return Err("webhook returned response.patchType but not response.patch".to_owned()),
             (Some(_), Some(of)) => return Err(format!("webhook returned invalid response.patchType of {of:?}")),
         };
-    Ok(Answer {
+    Ok(Verdict {
         allowed,
         status: response.status.map(status),
         patch: patch.as_deref().filter(|_| allowed).map(operations).transpose()?.unwrap_or_default(),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_counts_whatever_comes_with_it() {
+    fn a_denial_counts_despite_invalid_fields() {
         let broken = base64::prelude::BASE64_STANDARD.encode("[{");
         check(json!({"uid": "u", "allowed": null}), false, Ok((false, 0)));
         check(json!({"uid": "u", "allowed": false, "warnings": [null]}), false, Ok((false, 0)));

@@ -96,7 +96,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub fn asked(&self) -> RuleAttributes<'_> {
+    pub fn rule_attributes(&self) -> RuleAttributes<'_> {
         RuleAttributes {
             operation: self.operation.name(),
             resources: &self.resources,
@@ -107,8 +107,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the index of the version in which the criteria match this write, if they do.
-    pub fn fits(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
-        let Some(version) = criteria.version(&self.asked()) else { return Ok(None) };
+    pub fn matched_version(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
+        let Some(version) = criteria.version(&self.rule_attributes()) else { return Ok(None) };
         let labelled = |object: &Value| criteria.objects.matches_by(|key| meta::label(object, key));
         // The options of a stream cannot have labels, so no object selector matches them.
         let selected =
@@ -136,17 +136,17 @@ impl<'a> Subject<'a> {
     }
 
     /// Converts an object from the request's version to the version with this index.
-    pub async fn shown(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
+    pub async fn in_version(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
         if version == 0 || self.subresource_kind.is_some() {
             return Ok(object.clone());
         }
         conversion::between_versions(self.api, &self.kinds[0], &self.kinds[version], object.clone()).await
     }
 
-    /// Like [`Self::shown`], and returns null for a missing object.
-    pub async fn shown_or_null(&self, object: Option<&Value>, version: usize) -> Result<Value, ApiError> {
+    /// Like [`Self::in_version`], and returns null for a missing object.
+    pub async fn in_version_or_null(&self, object: Option<&Value>, version: usize) -> Result<Value, ApiError> {
         match object {
-            Some(object) => self.shown(object, version).await,
+            Some(object) => self.in_version(object, version).await,
             None => Ok(Value::Null),
         }
     }
@@ -154,7 +154,7 @@ impl<'a> Subject<'a> {
     /// Decodes and defaults a mutated object, and converts it back to the request's version.
     ///
     /// As upstream, a null that a custom resource's schema forbids stays in it, so that validation rejects it.
-    pub async fn taken(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
+    pub async fn decode_mutated(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
         if let Some(row) = &self.subresource_kind {
             return Ok(ObjectSchema::builtin(row).decode_value(object, FieldValidation::Ignore)?.0);
         }
@@ -188,7 +188,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub fn refuse(&self, why: &str) -> ApiError {
+    pub fn forbidden(&self, why: &str) -> ApiError {
         ApiError::forbidden(self.kinds[0].row.group_resource(), &self.name, why)
     }
 
@@ -196,7 +196,7 @@ impl<'a> Subject<'a> {
     pub fn describe(&self, version: usize, uid: &str) -> Map<String, Value> {
         let resource =
             |kind: &Kind| json!({"group": kind.row.group, "version": kind.row.version, "resource": kind.row.plural});
-        let subresource_kind = |kind: &Kind| {
+        let gvk = |kind: &Kind| {
             let row = self.subresource_kind.as_ref().unwrap_or(&kind.row);
             json!({"group": row.group, "version": row.version, "kind": row.kind})
         };
@@ -204,10 +204,10 @@ impl<'a> Subject<'a> {
         let sub = self.request.info.subresource.as_str();
         let members = [
             ("uid", uid.into()),
-            ("kind", subresource_kind(shown)),
+            ("kind", gvk(shown)),
             ("resource", resource(shown)),
             ("subResource", sub.into()),
-            ("requestKind", subresource_kind(own)),
+            ("requestKind", gvk(own)),
             ("requestResource", resource(own)),
             ("requestSubResource", sub.into()),
             ("name", self.name.as_str().into()),
@@ -223,8 +223,8 @@ impl<'a> Subject<'a> {
     /// Returns the variables of `matchConditions`. As upstream, `namespaceObject` is null there, and
     /// `request.resource` is not converted to the matched version.
     pub async fn variables(&self, objects: &Objects, version: usize) -> Result<Variables, ApiError> {
-        let object = self.shown_or_null(objects.object.as_ref(), version).await?;
-        let old = self.shown_or_null(objects.old.as_ref(), version).await?;
+        let object = self.in_version_or_null(objects.object.as_ref(), version).await?;
+        let old = self.in_version_or_null(objects.old.as_ref(), version).await?;
         let mut variables = Variables::default();
         variables.bind("object", &object);
         variables.bind("oldObject", &old);
@@ -294,7 +294,7 @@ fn write_options(request: &Request, operation: Operation, dry_run: bool) -> Valu
         options["dryRun"] = json!(["All"]);
     }
     for field in ["fieldManager", "fieldValidation"] {
-        if let Some(value) = request.query.filled(field) {
+        if let Some(value) = request.query.non_empty(field) {
             options[field] = value.into();
         }
     }

@@ -15,7 +15,7 @@ use super::GROUP;
 /// As in upstream, only this many of the matched kinds are checked.
 const MAX_KINDS: usize = 10;
 
-pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
+pub fn update_status(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
     let generation = meta::generation(policy);
     let checked = policy["status"]["observedGeneration"].as_i64();
     if !kind.is(GROUP, "validatingadmissionpolicies") || checked == Some(generation) {
@@ -37,9 +37,10 @@ struct VariableTypes<'n> {
 }
 
 fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
-    let kinds = matched(catalog, &spec["matchConstraints"]);
+    let kinds = matched_kinds(catalog, &spec["matchConstraints"]);
     let params = catalog.by_type(text(&spec["paramKind"]["apiVersion"]), text(&spec["paramKind"]["kind"]));
-    let mut about: Vec<VariableTypes> = kinds.iter().filter_map(|kind| about(kind, params.map(Arc::as_ref))).collect();
+    let mut types: Vec<VariableTypes> =
+        kinds.iter().filter_map(|kind| variable_types(kind, params.map(Arc::as_ref))).collect();
     let mut warnings = Vec::new();
     let mut tell = |field: String, found: Vec<(&str, Vec<String>)>| {
         let wrong = found.into_iter().filter(|(_, errors)| !errors.is_empty());
@@ -51,23 +52,23 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
     };
     for (at, variable) in items(&spec["variables"]).enumerate() {
         let define =
-            |about: &mut VariableTypes| about.models.define(text(&variable["name"]), text(&variable["expression"]));
-        let errors: Vec<Vec<String>> = about.iter_mut().map(define).collect();
-        let found = about.iter().map(|about| &*about.kind).zip(errors).collect();
+            |types: &mut VariableTypes| types.models.define(text(&variable["name"]), text(&variable["expression"]));
+        let errors: Vec<Vec<String>> = types.iter_mut().map(define).collect();
+        let found = types.iter().map(|types| &*types.kind).zip(errors).collect();
         tell(format!("spec.variables[{at}].expression"), found);
     }
     for (at, validation) in items(&spec["validations"]).enumerate() {
         for (field, wanted) in [("expression", ResultType::Bool), ("messageExpression", ResultType::String)] {
             let given = text(&validation[field]);
-            let found = about.iter().filter(|_| !given.is_empty());
-            let found = found.map(|about| (&*about.kind, about.models.check(given, wanted))).collect();
+            let found = types.iter().filter(|_| !given.is_empty());
+            let found = found.map(|types| (&*types.kind, types.models.check(given, wanted))).collect();
             tell(format!("spec.validations[{at}].{field}"), found);
         }
     }
     warnings
 }
 
-fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<VariableTypes<'n>> {
+fn variable_types<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<VariableTypes<'n>> {
     let model = kind.object_schema().node()?;
     let mut models = Models::of_admission();
     models.name("object", model);
@@ -80,7 +81,7 @@ fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<VariableTypes<'
 }
 
 /// Returns the kinds that a policy names explicitly. Wildcards are skipped.
-fn matched(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
+fn matched_kinds(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
     let mut kinds: Vec<Arc<Kind>> = Vec::new();
     for rule in items(&constraints["resourceRules"]) {
         for (group, version) in pairs(&rule["apiGroups"], &rule["apiVersions"]) {
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn told_once_for_each_expression() {
+    fn each_expression_gets_one_warning() {
         let rule = |resources: Value| json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "resources": resources});
         let spec = json!({
             "matchConstraints": {"resourceRules": [rule(json!(["deployments", "statefulsets", "*", "nothing"]))]},
@@ -119,22 +120,23 @@ mod tests {
             ],
         });
         let overload = "ERROR: found no matching overload for '_+_' applied to '(string, int)'\n";
-        let told = |at: &str, warning: String| json!({"fieldRef": format!("spec.validations{at}"), "warning": warning});
+        let expected_warning =
+            |at: &str, warning: String| json!({"fieldRef": format!("spec.validations{at}"), "warning": warning});
         let both = format!("apps/v1, Kind=Deployment: {overload}apps/v1, Kind=StatefulSet: {overload}");
         let one = "apps/v1, Kind=StatefulSet: ERROR: undefined field 'strategy'\n".to_owned();
-        let expected = vec![told("[0].messageExpression", both), told("[1].expression", one)];
+        let expected = vec![expected_warning("[0].messageExpression", both), expected_warning("[1].expression", one)];
         assert_eq!(warnings(&Catalog::builtin(), &spec), expected);
     }
 
     #[test]
-    fn a_generation_is_looked_at_once() {
+    fn a_generation_is_checked_once() {
         let catalog = Catalog::builtin();
         let kind = catalog.find(GROUP, "v1", "validatingadmissionpolicies").expect("built in");
         let mut policy = json!({"metadata": {"generation": 1}, "spec": {}});
-        settle(&catalog, kind, &mut policy);
+        update_status(&catalog, kind, &mut policy);
         assert_eq!(policy["status"], json!({"observedGeneration": 1, "typeChecking": {}}));
         policy["status"]["typeChecking"] = Value::Null;
-        settle(&catalog, kind, &mut policy);
+        update_status(&catalog, kind, &mut policy);
         assert_eq!(policy["status"]["typeChecking"], Value::Null);
     }
 }

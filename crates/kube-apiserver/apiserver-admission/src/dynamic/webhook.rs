@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::annotations;
 use super::matching::Criteria;
 use super::registration::is_excluded_from_webhooks;
-use super::review::{self, Answer};
+use super::review::{self, Verdict};
 use super::subject::{Objects, Subject};
 use crate::metrics::{Step, WebhookOutcome};
 
@@ -33,7 +33,7 @@ pub struct Webhook {
     version: Option<review::Version>,
     timeout: Duration,
     ignores_failure: bool,
-    bears_dry_run: bool,
+    supports_dry_run: bool,
     /// Whether it is from a manifest.
     is_static: bool,
 }
@@ -52,7 +52,7 @@ impl Invocation {
     fn annotate(self, subject: &Subject<'_>, what: &str, value: impl FnOnce() -> String) {
         let key = || format!("{what}.webhook.admission.k8s.io/round_{}_index_{}", self.round, self.index);
         subject.request.audit(|audit_context| {
-            if what != "patch" || audit_context.shows_requests() {
+            if what != "patch" || audit_context.records_request_body() {
                 audit_context.annotate(key(), value());
             }
         });
@@ -79,7 +79,7 @@ impl Webhook {
             version: review::Version::of(&hook.admission_review_versions),
             timeout: Duration::from_secs(u64::try_from(seconds).unwrap_or_default()),
             ignores_failure: hook.failure_policy.as_deref() == Some("Ignore"),
-            bears_dry_run: matches!(hook.side_effects.as_str(), "None" | "NoneOnDryRun"),
+            supports_dry_run: matches!(hook.side_effects.as_str(), "None" | "NoneOnDryRun"),
             is_static: false,
         }
     }
@@ -91,17 +91,17 @@ impl Webhook {
     }
 
     /// Returns the index of the version in which the webhook matches the write, if it does.
-    pub async fn wants(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Option<usize>, ApiError> {
+    pub async fn matched_version(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Option<usize>, ApiError> {
         let kind = &subject.kinds[0];
         if (kind.row.group == super::GROUP && !self.is_static) || is_excluded_from_webhooks(kind) {
             return Ok(None);
         }
-        let Some(version) = subject.fits(&self.criteria, objects)? else { return Ok(None) };
+        let Some(version) = subject.matched_version(&self.criteria, objects)? else { return Ok(None) };
         let answer = match &self.conditions {
             Ok(conditions) if conditions.is_empty() => return Ok(Some(version)),
             Ok(conditions) => match subject.variables(objects, version).await {
                 Ok(variables) => {
-                    match_conditions::hold(conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))
+                    match_conditions::all_true(conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))
                 }
                 Err(error) => Err(error.to_string()),
             },
@@ -110,12 +110,12 @@ impl Webhook {
         match answer {
             Ok(hold) => Ok(hold.then_some(version)),
             Err(_) if self.ignores_failure => Ok(None),
-            Err(why) => Err(subject.refuse(&why)),
+            Err(why) => Err(subject.forbidden(&why)),
         }
     }
 
-    pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, turn: Invocation) -> Result<(), ApiError> {
-        self.answer(subject, objects, turn, false).await.map(drop)
+    pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, call: Invocation) -> Result<(), ApiError> {
+        self.try_call(subject, objects, call, false).await.map(drop)
     }
 
     /// Calls a mutating webhook, and returns whether it changed the object.
@@ -123,11 +123,11 @@ impl Webhook {
         &self,
         subject: &Subject<'_>,
         objects: &mut Objects,
-        turn: Invocation,
+        call: Invocation,
     ) -> Result<bool, ApiError> {
-        let changed = self.change(subject, objects, turn).await;
+        let changed = self.patch(subject, objects, call).await;
         let mutated = matches!(changed, Ok(true));
-        turn.annotate(subject, "mutation", || annotations::mutation(self.configuration(), &self.name, mutated));
+        call.annotate(subject, "mutation", || annotations::mutation(self.configuration(), &self.name, mutated));
         changed
     }
 
@@ -135,50 +135,50 @@ impl Webhook {
         self.id.split('/').next().unwrap_or_default()
     }
 
-    async fn change(&self, subject: &Subject<'_>, objects: &mut Objects, turn: Invocation) -> Result<bool, ApiError> {
-        let (answer, version) = (self.answer(subject, objects, turn, true).await?, turn.version);
+    async fn patch(&self, subject: &Subject<'_>, objects: &mut Objects, call: Invocation) -> Result<bool, ApiError> {
+        let (answer, version) = (self.try_call(subject, objects, call, true).await?, call.version);
         let Some(answer) = answer.filter(|answer| !answer.patch.is_empty()) else { return Ok(false) };
-        turn.annotate(subject, "patch", || annotations::patch(self.configuration(), &self.name, &answer.patch));
+        call.annotate(subject, "patch", || annotations::patch(self.configuration(), &self.name, &answer.patch));
         let Some(object) = &mut objects.object else {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
         };
-        let mut patched = subject.shown(object, version).await?;
+        let mut patched = subject.in_version(object, version).await?;
         let patch = patch_operations::read(answer.patch.into()).map_err(ApiError::internal)?;
         patch_operations::apply_patch(&mut patched, &patch).map_err(ApiError::internal)?;
-        let new = subject.taken(&patched, version).await.map_err(ApiError::internal)?;
+        let new = subject.decode_mutated(&patched, version).await.map_err(ApiError::internal)?;
         let changed = new != *object;
         *object = new;
         Ok(changed)
     }
 
     /// Calls the webhook. Returns `None` if the call failed and its failure policy is `Ignore`.
-    async fn answer(
+    async fn try_call(
         &self,
         subject: &Subject<'_>,
         objects: &Objects,
-        turn: Invocation,
+        call: Invocation,
         mutating: bool,
-    ) -> Result<Option<Answer>, ApiError> {
-        let begun = Instant::now();
-        let answer = self.ask(subject, objects, turn.version, mutating).await;
+    ) -> Result<Option<Verdict>, ApiError> {
+        let start = Instant::now();
+        let answer = self.call(subject, objects, call.version, mutating).await;
         let answered = match &answer {
             Ok(_) => WebhookOutcome::Allowed,
             Err(Failure::Refused(error)) => WebhookOutcome::Refused(error.code()),
             Err(Failure::Call(_)) => WebhookOutcome::Failed { is_ignored: self.ignores_failure },
         };
         let step = if mutating { Step::Admit } else { Step::Validate };
-        subject.api.admission_metrics().webhook(&self.name, step, subject.operation, answered, begun);
-        let answer = answer.map(Some).or_else(|failure| self.bear(failure).map(|()| None));
+        subject.api.admission_metrics().webhook(&self.name, step, subject.operation, answered, start);
+        let answer = answer.map(Some).or_else(|failure| self.apply_failure_policy(failure).map(|()| None));
         if matches!(answer, Ok(None)) {
-            turn.annotate(subject, if mutating { "failed-open.mutation" } else { "failed-open.validating" }, || {
+            call.annotate(subject, if mutating { "failed-open.mutation" } else { "failed-open.validating" }, || {
                 self.name.clone()
             });
         }
         answer
     }
 
-    fn bear(&self, failure: Failure) -> Result<(), ApiError> {
+    fn apply_failure_policy(&self, failure: Failure) -> Result<(), ApiError> {
         match failure {
             Failure::Refused(error) => Err(error),
             Failure::Call(why) if self.ignores_failure => {
@@ -193,27 +193,27 @@ impl Webhook {
         }
     }
 
-    async fn ask(
+    async fn call(
         &self,
         subject: &Subject<'_>,
         objects: &Objects,
         version: usize,
         mutating: bool,
-    ) -> Result<Answer, Failure> {
-        if subject.dry_run && !self.bears_dry_run {
+    ) -> Result<Verdict, Failure> {
+        if subject.dry_run && !self.supports_dry_run {
             let why = format!("admission webhook {:?} does not support dry run", self.name);
             return Err(Failure::Refused(ApiError::bad_request(why)));
         }
         let none = || Failure::Call("admissionReviewVersions lists no supported version".to_owned());
-        let subresource_kind = self.version.ok_or_else(none)?;
+        let review_version = self.version.ok_or_else(none)?;
         let endpoint = self.endpoint.as_ref().map_err(|why| Failure::Call(why.clone()))?;
         let uid = uuid::Uuid::new_v4().to_string();
         let mut request = subject.describe(version, &uid);
         for (field, object) in [("object", &objects.object), ("oldObject", &objects.old)] {
-            let shown = subject.shown_or_null(object.as_ref(), version).await.map_err(Failure::Refused)?;
+            let shown = subject.in_version_or_null(object.as_ref(), version).await.map_err(Failure::Refused)?;
             request.insert(field.to_owned(), shown);
         }
-        let body = review::encode(subresource_kind, &Value::Object(request));
+        let body = review::encode(review_version, &Value::Object(request));
         let settings = &subject.api.admission_flags().settings;
         let users = if mutating { &settings.for_mutating } else { &settings.for_validating };
         let left = subject.request.deadline.map(|end| end.saturating_duration_since(Instant::now()));
@@ -221,7 +221,7 @@ impl Webhook {
         let span = span.with("webhook", &self.name).with("UID", &uid);
         let answer = span.run(endpoint.post(subject.api, users, body, self.timeout, left)).await;
         let answer = answer.map_err(|e| Failure::Call(format!("failed to call webhook: {e}")))?;
-        let answer = review::decode(&answer, subresource_kind, &uid, mutating)
+        let answer = review::decode(&answer, review_version, &uid, mutating)
             .map_err(|e| Failure::Call(format!("received invalid webhook response: {e}")))?;
         answer.warnings.iter().for_each(|warning| subject.request.warn(warning));
         for (key, value) in &answer.audit_annotations {

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::Instant;
 
 use api::table::Text;
-use apiserver_model::metrics::{Counters, Gauges, Histograms, histograms, plain, truth};
+use apiserver_model::metrics::{Counters, Gauges, Histograms, bool_label, family, histograms};
 use clap::ValueEnum as _;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
@@ -14,9 +14,9 @@ use prometheus_client::registry::Registry;
 use crate::config::PluginName;
 use crate::operation::Operation;
 
-const PLUGINS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
-const WEBHOOKS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
-const POLICIES: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
+const PLUGIN_BUCKETS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
+const WEBHOOK_BUCKETS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
+const POLICY_BUCKETS: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -39,7 +39,7 @@ pub struct AdmissionMetrics {
     steps: Histograms<3>,
     plugins: Histograms<4>,
     /// Caches the series for admitted requests by plugin, step and operation, because every write updates about twenty.
-    passed: Vec<[[OnceLock<Histogram>; 4]; 2]>,
+    admitted_series: Vec<[[OnceLock<Histogram>; 4]; 2]>,
     webhooks: Histograms<4>,
     // These two are gauges because upstream's names lack the `_total` suffix that the encoder gives to counters.
     rejections: Gauges<5>,
@@ -52,7 +52,7 @@ impl AdmissionMetrics {
     pub fn register(r: &mut Registry) -> Self {
         let name = |what: &str| format!("apiserver_admission_{what}_admission_duration_seconds");
         let named = ["name", "type", "operation", "rejected"];
-        let refusal = ["name", "type", "operation", "error_type", "rejection_code"];
+        let error = ["name", "type", "operation", "error_type", "rejection_code"];
         let failure = ["name", "type"];
         let check = "apiserver_validating_admission_policy_check";
         let finding = ["policy", "policy_binding", "error_type", "enforcement_action"];
@@ -63,30 +63,30 @@ impl AdmissionMetrics {
                 &name("step"),
                 "Admission step latency in seconds",
                 ["type", "operation", "rejected"],
-                PLUGINS,
+                PLUGIN_BUCKETS,
             ),
-            plugins: histograms(r, &name("controller"), "Admission plugin latency in seconds", named, PLUGINS),
-            passed: PluginName::value_variants().iter().map(|_| Default::default()).collect(),
-            webhooks: histograms(r, &name("webhook"), "Admission webhook latency in seconds", named, WEBHOOKS),
-            rejections: plain(
+            plugins: histograms(r, &name("controller"), "Admission plugin latency in seconds", named, PLUGIN_BUCKETS),
+            admitted_series: PluginName::value_variants().iter().map(|_| Default::default()).collect(),
+            webhooks: histograms(r, &name("webhook"), "Admission webhook latency in seconds", named, WEBHOOK_BUCKETS),
+            rejections: family(
                 r,
                 "apiserver_admission_webhook_rejection_count",
                 "Number of requests rejected by an admission webhook",
-                refusal,
+                error,
             ),
-            failed_open: plain(
+            failed_open: family(
                 r,
                 "apiserver_admission_webhook_fail_open_count",
                 "Number of admission webhook failures ignored because of failurePolicy",
                 failure,
             ),
-            checks: plain(r, check, help, finding),
+            checks: family(r, check, help, finding),
             check_duration: histograms(
                 r,
                 &took,
                 "Latency of failed ValidatingAdmissionPolicy checks in seconds",
                 finding,
-                POLICIES,
+                POLICY_BUCKETS,
             ),
         }
     }
@@ -99,14 +99,14 @@ impl AdmissionMetrics {
         operation: Operation,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let begun = Instant::now();
+        let start = Instant::now();
         let result = work.await;
-        let (took, find) = (begun.elapsed().as_secs_f64(), || {
+        let (took, find) = (start.elapsed().as_secs_f64(), || {
             self.series(plugin.map(PluginName::as_str), step, operation, result.is_err())
         });
         match plugin.filter(|_| result.is_ok()) {
             Some(plugin) => {
-                self.passed[plugin as usize][step as usize][operation as usize].get_or_init(find).observe(took)
+                self.admitted_series[plugin as usize][step as usize][operation as usize].get_or_init(find).observe(took)
             }
             None => find().observe(took),
         }
@@ -115,17 +115,17 @@ impl AdmissionMetrics {
 
     fn series(&self, plugin: Option<&'static str>, step: Step, operation: Operation, is_refused: bool) -> Histogram {
         let step = Text::from(if step == Step::Admit { "admit" } else { "validate" });
-        let (operation, rejected) = (operation.name().into(), truth(is_refused));
+        let (operation, rejected) = (operation.name().into(), bool_label(is_refused));
         match plugin {
             Some(plugin) => self.plugins.of([plugin.into(), step, operation, rejected]),
             None => self.steps.of([step, operation, rejected]),
         }
     }
 
-    pub fn webhook(&self, name: &str, step: Step, operation: Operation, answered: WebhookOutcome, begun: Instant) {
+    pub fn webhook(&self, name: &str, step: Step, operation: Operation, outcome: WebhookOutcome, start: Instant) {
         let name = || Text::from(name.to_owned());
         let step = || Text::from(if step == Step::Admit { "admit" } else { "validating" });
-        let refusal = match answered {
+        let refusal = match outcome {
             WebhookOutcome::Allowed => None,
             WebhookOutcome::Refused(code) => Some(("no_error", code.min(600))),
             WebhookOutcome::Failed { is_ignored: false } => Some(("calling_webhook_error", 500)),
@@ -138,16 +138,16 @@ impl AdmissionMetrics {
         if let Some((error, code)) = refusal {
             self.rejections.of([name(), step(), operation(), error.into(), code.to_string().into()]).inc();
         }
-        let series = self.webhooks.of([name(), step(), operation(), truth(refusal.is_some())]);
-        series.observe(begun.elapsed().as_secs_f64());
+        let series = self.webhooks.of([name(), step(), operation(), bool_label(refusal.is_some())]);
+        series.observe(start.elapsed().as_secs_f64());
     }
 
     /// Counts a validation that is false or cannot be evaluated. `action` is `Deny`, `Warn` or `Audit`.
-    pub fn finding(&self, policy: &str, binding: &str, is_error: bool, action: &str, begun: Instant) {
+    pub fn record_policy_failure(&self, policy: &str, binding: &str, is_error: bool, action: &str, start: Instant) {
         let error = if is_error { "invalid_error" } else { "no_error" };
         let values =
             || [policy.to_owned().into(), binding.to_owned().into(), error.into(), action.to_lowercase().into()];
         self.checks.of(values()).inc();
-        self.check_duration.of(values()).observe(begun.elapsed().as_secs_f64());
+        self.check_duration.of(values()).observe(start.elapsed().as_secs_f64());
     }
 }

@@ -1,7 +1,7 @@
 //! Metrics of the PodSecurity plugin.
 
 use api::table::Text;
-use apiserver_model::metrics::{Counters, plain};
+use apiserver_model::metrics::{Counters, family};
 use prometheus_client::registry::Registry;
 use registry::pod_security::{Level, Standard, Version};
 
@@ -19,8 +19,8 @@ impl PodSecurityMetrics {
             ["decision", "policy_level", "policy_version", "mode", "request_operation", "resource", "subresource"];
         let [.., operation, resource, subresource] = all;
         let metrics = Self {
-            evaluations: plain(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
-            exemptions: plain(
+            evaluations: family(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
+            exemptions: family(
                 r,
                 "pod_security_exemptions",
                 "Number of requests exempt from PodSecurity admission",

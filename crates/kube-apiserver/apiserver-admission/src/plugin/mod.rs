@@ -60,7 +60,7 @@ impl Attributes<'_> {
     /// Returns a namespace, or a 404 error if it does not exist.
     pub(crate) async fn namespace(&self, name: &str) -> Result<Arc<Entry>, ApiError> {
         let cache = self.listers.cached("namespaces");
-        self.listers.caches().own_writes(cache).await?;
+        self.listers.caches().wait_for_own_writes(cache).await?;
         if let Some(found) = cache.get(name) {
             return Ok(found);
         }
@@ -82,18 +82,19 @@ impl Attributes<'_> {
     pub(crate) async fn node_of(&self, pod: &Value) -> Result<Option<Node>, ApiError> {
         let Some(name) = pod["spec"]["nodeName"].as_str().filter(|name| !name.is_empty()) else { return Ok(None) };
         let nodes = self.listers.cached("minions");
-        self.listers.caches().own_writes(nodes).await?;
-        let node = nodes.get(name).ok_or_else(|| self.refuse(meta::name(pod), &format!("node {name:?} not found")))?;
+        self.listers.caches().wait_for_own_writes(nodes).await?;
+        let node =
+            nodes.get(name).ok_or_else(|| self.forbidden(meta::name(pod), &format!("node {name:?} not found")))?;
         node.typed().map(Some).map_err(ApiError::internal)
     }
 
-    pub(crate) fn refuse(&self, name: &str, why: &str) -> ApiError {
+    pub(crate) fn forbidden(&self, name: &str, why: &str) -> ApiError {
         ApiError::forbidden(self.kind.row.group_resource(), name, why)
     }
 
     /// Fails with 422 if there are any errors.
     pub(crate) fn require_valid(&self, object: &Value, errors: &ErrorList) -> Result<(), ApiError> {
-        validation::refuse(self.kind, object, errors)
+        validation::require_valid(self.kind, object, errors)
     }
 }
 

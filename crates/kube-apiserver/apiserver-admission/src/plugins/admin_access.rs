@@ -12,7 +12,7 @@ const GROUP: &str = "resource.k8s.io";
 const LABEL: &str = "resource.kubernetes.io/admin-access";
 
 pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    let Some(path) = gained(a, object) else { return Ok(()) };
+    let Some(path) = added_admin_access(a, object) else { return Ok(()) };
     // The label may just have been added or removed through another server.
     a.listers.caches().fresh().await?;
     let namespace = a.listers.cached("namespaces").get(meta::namespace(object));
@@ -25,7 +25,7 @@ pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError
 
 /// Returns the field with which this write adds admin access. Specs and allocations are immutable, so existing admin
 /// access is not checked again.
-fn gained(a: &Attributes<'_>, object: &Value) -> Option<Path> {
+fn added_admin_access(a: &Attributes<'_>, object: &Value) -> Option<Path> {
     let is_claim = a.kind.is(GROUP, "resourceclaims");
     match a.operation {
         Operation::Create if is_claim => requested(&object["spec"]),

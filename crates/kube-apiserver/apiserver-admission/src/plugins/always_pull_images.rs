@@ -10,7 +10,7 @@ use crate::operation::Operation;
 use crate::plugin::Attributes;
 
 /// A list in the pod spec, and the pointers to the image and the pull policy in its items.
-const PLACES: [(&str, &str, &str); 4] = [
+const IMAGE_FIELDS: [(&str, &str, &str); 4] = [
     ("initContainers", "/image", "/imagePullPolicy"),
     ("containers", "/image", "/imagePullPolicy"),
     ("ephemeralContainers", "/image", "/imagePullPolicy"),
@@ -28,7 +28,7 @@ pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> 
 pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let Some((list, nth, policy)) = not_always_pulled(a, pod).into_iter().next() else { return Ok(()) };
     let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
-    Err(a.refuse(
+    Err(a.forbidden(
         meta::name(pod),
         &format!("spec.{list}[{nth}]{field}: Unsupported value: {given}: supported values: \"Always\""),
     ))
@@ -43,11 +43,11 @@ fn not_always_pulled(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usiz
         return Vec::new();
     }
     let (old, mut had) = (a.old.unwrap_or(&Value::Null), HashSet::<&Value>::new());
-    for (list, image, _) in PLACES {
+    for (list, image, _) in IMAGE_FIELDS {
         had.extend(items(&old["spec"][list]).filter_map(|item| item.pointer(image)));
     }
     let mut found = Vec::new();
-    for (list, image, policy) in PLACES {
+    for (list, image, policy) in IMAGE_FIELDS {
         let is_lax = |item: &Value| {
             item.pointer(image).is_some_and(|name| !had.contains(name))
                 && item.pointer(policy).is_none_or(|policy| policy != "Always")

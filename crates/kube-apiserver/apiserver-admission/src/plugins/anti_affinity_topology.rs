@@ -16,5 +16,5 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let why = format!(
         "affinity.PodAntiAffinity.RequiredDuringScheduling has TopologyKey {key} but only key {HOSTNAME} is allowed"
     );
-    Err(a.refuse(meta::name(pod), &why))
+    Err(a.forbidden(meta::name(pod), &why))
 }

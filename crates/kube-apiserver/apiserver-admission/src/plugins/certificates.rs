@@ -45,15 +45,15 @@ pub fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
         Operation::Create
             if is_request(a, "") && signer == CLIENT_SIGNER && a.is_on(PluginName::CertificateSubjectRestriction) =>
         {
-            subject(a, request)
+            check_subject(a, request)
         }
         Operation::Update if is_request(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
-            permitted(a, request, signer, "approve")
+            check_signer_permission(a, request, signer, "approve")
         }
         Operation::Update
-            if is_request(a, "status") && is_signed(old, request) && a.is_on(PluginName::CertificateSigning) =>
+            if is_request(a, "status") && is_signer_update(old, request) && a.is_on(PluginName::CertificateSigning) =>
         {
-            permitted(a, request, signer, "sign")
+            check_signer_permission(a, request, signer, "sign")
         }
         _ => Ok(()),
     }
@@ -64,7 +64,7 @@ fn is_request(a: &Attributes<'_>, subresource: &str) -> bool {
 }
 
 /// Returns whether the update is a signer's: it changes the certificate, or the conditions that report a failure.
-fn is_signed(old: &Value, new: &Value) -> bool {
+fn is_signer_update(old: &Value, new: &Value) -> bool {
     ["certificate", "conditions"].iter().any(|field| old["status"][field] != new["status"][field])
 }
 
@@ -77,12 +77,12 @@ pub(super) fn may_act_for_signer(a: &Attributes<'_>, signer: &str, verb: &str) -
     })
 }
 
-fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
+fn check_signer_permission(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
     if may_act_for_signer(a, signer, verb) {
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(a.refuse(meta::name(request), &why))
+    Err(a.forbidden(meta::name(request), &why))
 }
 
 /// Returns whether the subject of the requested certificate passes a test.
@@ -95,13 +95,13 @@ pub fn subject_is(
     let pem = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
     let block = Pem::iter_from_buffer(&pem).next().and_then(Result::ok);
     let parsed = block.as_ref().and_then(|block| X509CertificationRequest::from_der(&block.contents).ok());
-    let (_, parsed) = parsed.ok_or_else(|| a.refuse(meta::name(request), "could not parse CSR"))?;
+    let (_, parsed) = parsed.ok_or_else(|| a.forbidden(meta::name(request), "could not parse CSR"))?;
     Ok(holds(&parsed.certification_request_info.subject))
 }
 
 /// Rejects a client certificate request for the group `system:masters`.
-fn subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
-    let refuse = |why: &str| Err(a.refuse(meta::name(request), why));
+fn check_subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+    let refuse = |why: &str| Err(a.forbidden(meta::name(request), why));
     // Ignore zero bytes, because some ASN.1 string types use several bytes per character.
     let is_masters = |group: &[u8]| group.iter().filter(|byte| **byte != 0).eq(MASTERS.as_bytes());
     if subject_is(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {

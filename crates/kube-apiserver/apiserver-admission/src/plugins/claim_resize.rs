@@ -8,7 +8,7 @@ use crate::operation::Operation;
 use crate::plugin::Attributes;
 
 const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
-const WHY: &str = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \
+const NOT_EXPANDABLE: &str = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \
                    support resize";
 
 pub async fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
@@ -18,9 +18,9 @@ pub async fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError>
     };
     let class = class(claim);
     let classes = a.listers.cached("storageclasses");
-    a.listers.caches().own_writes(classes).await?;
+    a.listers.caches().wait_for_own_writes(classes).await?;
     let grows = classes.get(class).is_some_and(|class| class.value()["allowVolumeExpansion"] == true);
-    if grows && class == self::class(old) { Ok(()) } else { Err(a.refuse(meta::name(claim), WHY)) }
+    if grows && class == self::class(old) { Ok(()) } else { Err(a.forbidden(meta::name(claim), NOT_EXPANDABLE)) }
 }
 
 fn size(claim: &Value) -> Option<Quantity> {

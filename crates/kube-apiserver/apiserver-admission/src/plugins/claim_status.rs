@@ -21,44 +21,44 @@ pub fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
     let (now, before) = (&claim["status"], &old["status"]);
     let mut errors = ErrorList::new();
     if ["allocation", "reservedFor"].iter().any(|field| !is_same(&now[field], &before[field])) {
-        binding(a, verb, &mut errors);
+        authorize_binding(a, verb, &mut errors);
     }
     // Removing the allocation also removes the device statuses of all drivers, which needs no further permission.
     if !now["allocation"].is_null() {
         for name in changed_drivers(&now["devices"], &before["devices"]) {
-            driver(a, verb, claim, name, &mut errors);
+            authorize_driver(a, verb, claim, name, &mut errors);
         }
     }
     a.require_valid(claim, &errors)
 }
 
 /// Devices are not namespaced, so this needs a cluster-wide permission.
-fn binding(a: &Attributes<'_>, verb: &str, errors: &mut ErrorList) {
-    if let Err(refusal) = ask(a, verb, "binding", "", "") {
+fn authorize_binding(a: &Attributes<'_>, verb: &str, errors: &mut ErrorList) {
+    if let Err(error) = authorize(a, verb, "binding", "", "") {
         let why = format!(
             "changing status.allocation or status.reservedFor requires resource=\"{CLAIMS}/binding\", verb={verb:?} \
-             permission: {refusal}"
+             permission: {error}"
         );
         errors.push(Error::forbidden(&Path::new("status.allocation"), &why));
     }
 }
 
-fn driver(a: &Attributes<'_>, verb: &str, claim: &Value, name: &str, errors: &mut ErrorList) {
+fn authorize_driver(a: &Attributes<'_>, verb: &str, claim: &Value, name: &str, errors: &mut ErrorList) {
     let is_near = a.writer.user.associated_node().is_some_and(|node| is_on_node(&claim["status"]["allocation"], node));
     let modes: &[&str] = if is_near { &["associated-node", "arbitrary-node"] } else { &["arbitrary-node"] };
     let verbs: Vec<String> = modes.iter().map(|mode| format!("{mode}:{verb}")).collect();
     let refusals: Option<Vec<ApiError>> =
-        verbs.iter().map(|verb| ask(a, verb, "driver", meta::namespace(claim), name).err()).collect();
-    if let Some([refusal, ..]) = refusals.as_deref() {
+        verbs.iter().map(|verb| authorize(a, verb, "driver", meta::namespace(claim), name).err()).collect();
+    if let Some([error, ..]) = refusals.as_deref() {
         let verbs = verbs.join(" ");
         let why = format!(
-            "changing status.devices requires resource=\"{CLAIMS}/driver\", verb=\"[{verbs}]\" permission: {refusal}"
+            "changing status.devices requires resource=\"{CLAIMS}/driver\", verb=\"[{verbs}]\" permission: {error}"
         );
         errors.push(Error::forbidden(&Path::new("status.devices"), &why));
     }
 }
 
-fn ask(a: &Attributes<'_>, verb: &str, subresource: &str, namespace: &str, name: &str) -> Result<(), ApiError> {
+fn authorize(a: &Attributes<'_>, verb: &str, subresource: &str, namespace: &str, name: &str) -> Result<(), ApiError> {
     let claims = authz::Attributes::resource(verb, GROUP, CLAIMS, namespace, name);
     let claims =
         claims.in_version(a.writer.request.map_or(&*a.kind.row.version, |request| request.info.version.as_str()));
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whose_reports_change() {
+    fn finds_drivers_with_changed_statuses() {
         let before = json!([{"driver": "a", "device": "1", "conditions": []}, {"driver": "b", "device": "1"}]);
         let check = |now: Value, expected: &[&str]| {
             assert_eq!(Vec::from_iter(changed_drivers(&now, &before)), expected, "{now}");

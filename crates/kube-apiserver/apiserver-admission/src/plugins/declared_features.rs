@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::plugin::Attributes;
 
 pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-    let mut missing = a.resized(pod).map(|old| needed(&pod["spec"], &old["spec"])).unwrap_or_default();
+    let mut missing = a.resized(pod).map(|old| required_features(&pod["spec"], &old["spec"])).unwrap_or_default();
     if missing.is_empty() {
         return Ok(());
     }
@@ -19,10 +19,10 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
     let (missing, node) = (missing.join(", "), node.metadata.name.unwrap_or_default());
     let why = format!("pod update requires features {missing} which are not available on node {node:?}");
-    Err(a.refuse(meta::name(pod), &why))
+    Err(a.forbidden(meta::name(pod), &why))
 }
 
-fn needed(new: &Value, old: &Value) -> Vec<&'static str> {
+fn required_features(new: &Value, old: &Value) -> Vec<&'static str> {
     let differs = |new: &Value, old: &Value| new["resources"] != old["resources"];
     let mut init = items(&new["initContainers"]).zip(items(&old["initContainers"]));
     let init = init.any(|(new, old)| old["restartPolicy"] != "Always" && differs(new, old));

@@ -18,7 +18,7 @@ struct Rule {
     /// The storage path of the classes.
     classes: &'static str,
     /// The annotations that make a class the default if they are `true`.
-    marks: &'static [&'static str],
+    default_annotations: &'static [&'static str],
     /// The field of the object's spec that names the class.
     field: &'static str,
     /// The annotation in which older clients name the class.
@@ -31,7 +31,7 @@ const RULES: [Rule; 2] = [
         group: "",
         plural: "persistentvolumeclaims",
         classes: "storageclasses",
-        marks: &api::volumes::DEFAULT_MARKS,
+        default_annotations: &api::volumes::DEFAULT_MARKS,
         field: "storageClassName",
         annotation: "volume.beta.kubernetes.io/storage-class",
     },
@@ -40,7 +40,7 @@ const RULES: [Rule; 2] = [
         group: "networking.k8s.io",
         plural: "ingresses",
         classes: "ingressclasses",
-        marks: &["ingressclass.kubernetes.io/is-default-class"],
+        default_annotations: &["ingressclass.kubernetes.io/is-default-class"],
         field: "ingressClassName",
         annotation: "kubernetes.io/ingress.class",
     },
@@ -56,7 +56,7 @@ pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiErro
         return Ok(());
     }
     let classes = a.listers.cached(rule.classes);
-    a.listers.caches().own_writes(classes).await?;
+    a.listers.caches().wait_for_own_writes(classes).await?;
     let classes: Vec<Value> = classes.all().into_iter().map(|class| class.value()).collect();
     if let (Some(class), Some(spec)) = (default_of(rule, &classes), object["spec"].as_object_mut()) {
         spec.insert(rule.field.to_owned(), class.into());
@@ -71,7 +71,8 @@ fn names_class(rule: &Rule, object: &Value) -> bool {
 
 /// If there are several defaults, the newest wins, and then the first by name.
 fn default_of<'a>(rule: &Rule, classes: &'a [Value]) -> Option<&'a str> {
-    let marked = |class: &&Value| rule.marks.iter().any(|mark| meta::annotation(class, mark) == Some("true"));
+    let marked =
+        |class: &&Value| rule.default_annotations.iter().any(|mark| meta::annotation(class, mark) == Some("true"));
     let first = |class: &&Value| (Reverse(meta::creation_timestamp(class)), meta::name(class).to_owned());
     classes.iter().filter(marked).min_by_key(first).map(meta::name)
 }
@@ -93,15 +94,15 @@ mod tests {
         let check = |rule: &Rule, classes: &[Value], expected: Option<&str>| {
             assert_eq!(default_of(rule, classes), expected, "{classes:?}");
         };
-        let [mark, beta] = [storage.marks[0], storage.marks[1]];
+        let [mark, beta] = [storage.default_annotations[0], storage.default_annotations[1]];
         check(storage, &[], None);
-        check(storage, &[class("a", 1, mark, "false"), class("b", 1, ingress.marks[0], "true")], None);
+        check(storage, &[class("a", 1, mark, "false"), class("b", 1, ingress.default_annotations[0], "true")], None);
         check(storage, &[class("a", 1, mark, "true"), class("b", 2, beta, "true"), class("c", 3, mark, "")], Some("b"));
         check(storage, &[class("b", 1, mark, "true"), class("a", 1, mark, "true")], Some("a"));
     }
 
     #[test]
-    fn who_names_a_class_keeps_it() {
+    fn an_explicit_class_is_kept() {
         let [storage, ingress] = &RULES;
         let check = |rule: &Rule, object: Value, expected: bool| {
             assert_eq!(names_class(rule, &object), expected, "{object}");

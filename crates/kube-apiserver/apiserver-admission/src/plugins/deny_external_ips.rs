@@ -14,7 +14,7 @@ pub async fn validate(a: &Attributes<'_>, service: &Value) -> Result<(), ApiErro
     let is_written = a.is(Operation::Create, "services") || a.is(Operation::Update, "services");
     let had: HashSet<&Value> = a.old.into_iter().flat_map(|old| items(&old["spec"]["externalIPs"])).collect();
     if is_written && items(&service["spec"]["externalIPs"]).any(|ip| !had.contains(ip)) {
-        return Err(a.refuse(meta::name(service), "Use of external IPs is denied by admission control"));
+        return Err(a.forbidden(meta::name(service), "Use of external IPs is denied by admission control"));
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ pub async fn validate(a: &Attributes<'_>, event: &Value) -> Result<(), ApiError>
                     .collect()
             }
         };
-        if !limit.takes(&key, Instant::now()) {
+        if !limit.try_take_token(&key, Instant::now()) {
             let why = format!("limit reached on type {:?} for key {key}", limit.r#type);
             verdict = verdict.and(Err(ApiError::new(429, "TooManyRequests", why)));
         }

@@ -23,7 +23,7 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
             audit(a, "failed-open", "true");
             return Ok(());
         }
-        Err(error) => return Err(a.refuse(meta::name(pod), &error)),
+        Err(error) => return Err(a.forbidden(meta::name(pod), &error)),
     };
     for (key, value) in status["auditAnnotations"].as_object().into_iter().flatten() {
         audit(a, key, value.as_str().unwrap_or_default());
@@ -33,7 +33,7 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
         "" => "one or more images rejected by webhook backend".to_owned(),
         reason => format!("image policy webhook backend denied one or more images: {reason}"),
     };
-    Err(a.refuse(meta::name(pod), &why))
+    Err(a.forbidden(meta::name(pod), &why))
 }
 
 fn review(pod: &Value, lists: &[&str]) -> Value {

@@ -21,7 +21,7 @@ pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError
         } else {
             limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
         };
-        checked.map_err(|why| a.refuse(meta::name(object), &why))?;
+        checked.map_err(|why| a.forbidden(meta::name(object), &why))?;
     }
     Ok(())
 }
@@ -33,7 +33,7 @@ pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bo
         return Ok(false);
     }
     let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
-    let changed = limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))?;
+    let changed = limits::default(&ranges, &mut pod).map_err(|why| a.forbidden(meta::name_or_prefix(object), &why))?;
     if changed {
         *object = codec::to_value(&pod).map_err(ApiError::internal)?;
     }
@@ -48,7 +48,7 @@ fn is_pod(a: &Attributes<'_>) -> bool {
 
 async fn ranges(a: &Attributes<'_>, object: &Value) -> Result<Vec<LimitRange>, ApiError> {
     let cache = a.listers.cached("limitranges");
-    a.listers.caches().own_writes(cache).await?;
+    a.listers.caches().wait_for_own_writes(cache).await?;
     if cache.is_empty() {
         return Ok(Vec::new());
     }

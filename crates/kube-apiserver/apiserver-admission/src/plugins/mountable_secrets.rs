@@ -18,7 +18,7 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     if !is_new && a.subresource != "ephemeralcontainers" {
         return Ok(());
     }
-    let (spec, refuse) = (&pod["spec"], |why: &str| Err(a.refuse(meta::name(pod), why)));
+    let (spec, refuse) = (&pod["spec"], |why: &str| Err(a.forbidden(meta::name(pod), why)));
     if is_new && meta::annotation(pod, node_restriction::MIRROR).is_some() {
         return match node_restriction::referenced(spec) {
             Some("a service account") => refuse("a mirror pod may not reference service accounts"),
@@ -29,12 +29,13 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let name = spec["serviceAccountName"].as_str().unwrap_or_default();
     let account = a.listers.cached("serviceaccounts").find(&format!("{}/{name}", meta::namespace(pod)))?;
     let account = account.ok_or_else(|| service_account::missing(a, pod, name))?;
-    let account = if account.mentions(ENFORCE) { account.value() } else { Value::Null };
+    let account = if account.body_contains(ENFORCE) { account.value() } else { Value::Null };
     if meta::annotation(&account, ENFORCE).and_then(gosyntax::boolean) != Some(true) {
         return Ok(());
     }
     // An update here can only add ephemeral containers.
-    let used = if is_new { uses(spec) } else { in_environment(&spec["ephemeralContainers"], "ephemeral container") };
+    let used =
+        if is_new { secret_uses(spec) } else { env_secrets(&spec["ephemeralContainers"], "ephemeral container") };
     let named = |list: &'static str| items(&account[list]).map(move |own| (list, &own["name"]));
     let listed: HashSet<_> = named("secrets").chain(named("imagePullSecrets")).collect();
     match used.into_iter().find(|(_, list, secret)| !secret.is_null() && !listed.contains(&(*list, *secret))) {
@@ -46,20 +47,20 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
 }
 
 /// Returns each place that can name a Secret: its description, the ServiceAccount's list for it, and the name or null.
-fn uses(spec: &Value) -> Vec<(String, &'static str, &Value)> {
+fn secret_uses(spec: &Value) -> Vec<(String, &'static str, &Value)> {
     let mut found = Vec::new();
     for volume in items(&spec["volumes"]) {
         found.push(("volume with secret.secretName".to_owned(), "secrets", &volume["secret"]["secretName"]));
     }
-    found.extend(in_environment(&spec["initContainers"], "init container"));
-    found.extend(in_environment(&spec["containers"], "container"));
+    found.extend(env_secrets(&spec["initContainers"], "init container"));
+    found.extend(env_secrets(&spec["containers"], "container"));
     for (at, secret) in items(&spec["imagePullSecrets"]).enumerate() {
         found.push((format!("imagePullSecrets[{at}].name"), "imagePullSecrets", &secret["name"]));
     }
     found
 }
 
-fn in_environment<'a>(containers: &'a Value, sort: &str) -> Vec<(String, &'static str, &'a Value)> {
+fn env_secrets<'a>(containers: &'a Value, sort: &str) -> Vec<(String, &'static str, &'a Value)> {
     let name = |of: &Value| api::field::shortened(of["name"].as_str().unwrap_or_default()).to_owned();
     let mut found = Vec::new();
     for container in items(containers) {

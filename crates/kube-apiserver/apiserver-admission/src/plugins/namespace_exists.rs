@@ -30,6 +30,6 @@ pub async fn provision<'a>(
     }
     create(meta::namespace(object).to_owned()).await.map_err(|error| match error.code() {
         403 => error,
-        _ => a.refuse(meta::name_or_prefix(object), &error.to_string()),
+        _ => a.forbidden(meta::name_or_prefix(object), &error.to_string()),
     })
 }

@@ -14,23 +14,23 @@ const PROTECTED: &[&str] = &["default", "kube-system", "kube-public"];
 pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let name = meta::name(object);
     if a.is(Operation::Delete, "namespaces") && PROTECTED.contains(&name) {
-        return Err(a.refuse(name, "this namespace may not be deleted"));
+        return Err(a.forbidden(name, "this namespace may not be deleted"));
     }
     Ok(())
 }
 
 /// Returns the revision at which the namespace of a new object is active, or `None` if the object needs no namespace.
-pub async fn open_at(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
+pub async fn active_revision(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
     let namespace = meta::namespace(object);
     if a.operation != Operation::Create || namespace.is_empty() || is_access_review(a) {
         return Ok(None);
     }
     let found = a.namespace(namespace).await?;
-    if is_terminating(&found) { Err(terminating(a, object, namespace)) } else { Ok(Some(found.revision)) }
+    if is_terminating(&found) { Err(terminating_error(a, object, namespace)) } else { Ok(Some(found.revision)) }
 }
 
 fn is_terminating(namespace: &Entry) -> bool {
-    if !namespace.mentions("Terminating") && !namespace.mentions("deletionTimestamp") {
+    if !namespace.body_contains("Terminating") && !namespace.body_contains("deletionTimestamp") {
         return false;
     }
     let namespace = namespace.outline();
@@ -42,12 +42,12 @@ fn is_access_review(a: &Attributes<'_>) -> bool {
     a.kind.is("authorization.k8s.io", "localsubjectaccessreviews")
 }
 
-fn terminating(a: &Attributes<'_>, object: &Value, namespace: &str) -> ApiError {
+fn terminating_error(a: &Attributes<'_>, object: &Value, namespace: &str) -> ApiError {
     let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
     let cause = StatusCause {
         reason: Some("NamespaceTerminating".to_owned()),
         message: Some(format!("namespace {namespace} is being terminated")),
         field: Some("metadata.namespace".to_owned()),
     };
-    a.refuse(meta::name_or_prefix(object), &why).with_causes(vec![cause])
+    a.forbidden(meta::name_or_prefix(object), &why).with_causes(vec![cause])
 }

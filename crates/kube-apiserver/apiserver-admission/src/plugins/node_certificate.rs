@@ -19,7 +19,7 @@ const VERB: &str = "request-serviceaccounts-podcertificate-signer";
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
 pub async fn check(a: &Attributes<'_>, request: &Value, node: &str) -> Result<(), ApiError> {
-    let refuse = |why: String| Err(a.refuse(meta::name(request), &why));
+    let refuse = |why: String| Err(a.forbidden(meta::name(request), &why));
     if a.operation != Operation::Create {
         return refuse(format!("unexpected operation {}", a.operation.name()));
     }
@@ -84,7 +84,7 @@ fn mounts(pod: &Value, signer: &str) -> bool {
 
 async fn cached(a: &Attributes<'_>, storage_path: &str, noun: &str, key: &str) -> Result<Value, ApiError> {
     let cache = a.listers.cached(storage_path);
-    a.listers.caches().own_writes(cache).await?;
+    a.listers.caches().wait_for_own_writes(cache).await?;
     let missing =
         || plain_error(format!("while retrieving {noun} {key:?} named in the PodCertificateRequest: not found"));
     cache.get(key).map(|entry| entry.value()).ok_or_else(missing)

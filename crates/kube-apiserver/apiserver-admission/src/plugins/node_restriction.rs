@@ -13,9 +13,9 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 const SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
 /// The fields of a PVC's status that report a volume expansion.
-const RESIZING: [&str; 4] = ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
+const RESIZE_STATUS_FIELDS: [&str; 4] = ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 /// The labels that a kubelet may set on its Node, besides those in its own domains.
-const OWN_LABELS: &[&str] = &[
+const KUBELET_LABELS: &[&str] = &[
     "beta.kubernetes.io/arch",
     "beta.kubernetes.io/instance-type",
     "beta.kubernetes.io/os",
@@ -31,7 +31,7 @@ const OWN_LABELS: &[&str] = &[
 pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let user = a.writer.user;
     if user.name == "system:node:" && user.in_group("system:nodes") {
-        return Err(a.refuse(meta::name(object), &format!("could not determine node from user {:?}", user.name)));
+        return Err(a.forbidden(meta::name(object), &format!("could not determine node from user {:?}", user.name)));
     }
     let Some(node) = user.node_name() else { return Ok(()) };
     let row = &a.kind.row;
@@ -41,24 +41,24 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         ("", "nodes" | "pods", _) | ("coordination.k8s.io", "leases", _) | ("storage.k8s.io", "csinodes", _)
             if is_collection =>
         {
-            Err(a.refuse("", &format!("node {node:?} can only delete its own {} by name", row.plural)))
+            Err(a.forbidden("", &format!("node {node:?} can only delete its own {} by name", row.plural)))
         }
         ("", "nodes", _) => check_node(a, object, node),
         ("", "pods", "") => {
-            a.listers.caches().own_writes(a.listers.cached("minions")).await?;
+            a.listers.caches().wait_for_own_writes(a.listers.cached("minions")).await?;
             check_pod(a, object, node)
         }
         ("", "pods", "status") => check_status(a, object, node),
         ("", "pods", other) => {
             let why = format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed");
-            Err(a.refuse(meta::name(object), &why))
+            Err(a.forbidden(meta::name(object), &why))
         }
         ("coordination.k8s.io", "leases", _) => check_lease(a, object, node),
         ("storage.k8s.io", "csinodes", _) if meta::name(object) != node => {
-            Err(a.refuse(meta::name(object), "can only access CSINode with the same name as the requesting node"))
+            Err(a.forbidden(meta::name(object), "can only access CSINode with the same name as the requesting node"))
         }
         ("", "persistentvolumeclaims", "status") => check_claim(a, object, node),
-        ("", "persistentvolumeclaims", _) => Err(a.refuse(meta::name(object), "may only update PVC status")),
+        ("", "persistentvolumeclaims", _) => Err(a.forbidden(meta::name(object), "may only update PVC status")),
         ("certificates.k8s.io", "certificatesigningrequests", "") if a.old.is_none() => check_request(a, object),
         ("certificates.k8s.io", "podcertificaterequests", _) => {
             Box::pin(node_certificate::check(a, object, node)).await
@@ -66,7 +66,7 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         ("resource.k8s.io", "resourceslices", _) if object["spec"]["nodeName"] != node => {
             let verb = a.operation.name().to_lowercase();
             let why = format!("can only {verb} ResourceSlice with the same NodeName as the requesting node");
-            Err(a.refuse(meta::name(object), &why))
+            Err(a.forbidden(meta::name(object), &why))
         }
         _ => Ok(()),
     }
@@ -75,27 +75,27 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
 fn check_node(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     let name = meta::name(object);
     if name != node {
-        return Err(a.refuse(name, &format!("node {node:?} is not allowed to modify node {name:?}")));
+        return Err(a.forbidden(name, &format!("node {node:?} is not allowed to modify node {name:?}")));
     }
     let source = &object["spec"]["configSource"];
     if !source.is_null() && a.old.is_none_or(|old| old["spec"]["configSource"] != *source) {
         let what = if a.old.is_some() { "update configSource to a new" } else { "create pods with a" };
-        return Err(a.refuse(name, &format!("node {node:?} is not allowed to {what} non-nil configSource")));
+        return Err(a.forbidden(name, &format!("node {node:?} is not allowed to {what} non-nil configSource")));
     }
     if a.operation == Operation::Create {
-        return refuse_labels(a, name, &BTreeMap::new(), &meta::labels(object), "set the following labels");
+        return check_labels(a, name, &BTreeMap::new(), &meta::labels(object), "set the following labels");
     }
     let Some(old) = a.old.filter(|_| a.operation == Operation::Update) else { return Ok(()) };
     // With a nonexistent owner, the Node would be garbage collected and could register again without its taints.
     for (part, field) in [("spec", "taints"), ("metadata", "ownerReferences")] {
         if old[part][field] != object[part][field] {
-            return Err(a.refuse(name, &format!("node {node:?} is not allowed to modify {field}")));
+            return Err(a.forbidden(name, &format!("node {node:?} is not allowed to modify {field}")));
         }
     }
-    refuse_labels(a, name, &meta::labels(old), &meta::labels(object), "modify labels")
+    check_labels(a, name, &meta::labels(old), &meta::labels(object), "modify labels")
 }
 
-fn refuse_labels(
+fn check_labels(
     a: &Attributes<'_>,
     name: &str,
     before: &BTreeMap<String, String>,
@@ -108,7 +108,7 @@ fn refuse_labels(
         return Ok(());
     }
     let restricted: Vec<&str> = restricted.into_iter().collect();
-    Err(a.refuse(name, &format!("is not allowed to {what}: {}", restricted.join(", "))))
+    Err(a.forbidden(name, &format!("is not allowed to {what}: {}", restricted.join(", "))))
 }
 
 /// Returns whether a kubelet may not set this label: those reserved for node isolation, and Kubernetes labels that are
@@ -119,7 +119,7 @@ fn is_restricted(label: &str) -> bool {
     if within("node-restriction.kubernetes.io") {
         return true;
     }
-    let own = OWN_LABELS.contains(&label) || within("kubelet.kubernetes.io") || within("node.kubernetes.io");
+    let own = KUBELET_LABELS.contains(&label) || within("kubelet.kubernetes.io") || within("node.kubernetes.io");
     (within("kubernetes.io") || within("k8s.io")) && !own
 }
 
@@ -129,7 +129,7 @@ fn check_pod(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiEr
         Operation::Delete => check_bound(a, object, node),
         Operation::Update | Operation::Connect => {
             let why = format!("unexpected operation \"UPDATE\", node {node:?} can only create and delete mirror pods");
-            Err(a.refuse(meta::name(object), &why))
+            Err(a.forbidden(meta::name(object), &why))
         }
     }
 }
@@ -139,10 +139,10 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
     let name = meta::name(object);
     if meta::annotation(object, MIRROR).is_none() {
         let why = format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods");
-        return Err(a.refuse(name, &why));
+        return Err(a.forbidden(name, &why));
     }
     check_bound(a, object, node)?;
-    let refuse = |why: &str| Err(a.refuse(name, &format!("node {node:?} {why}")));
+    let refuse = |why: &str| Err(a.forbidden(name, &format!("node {node:?} {why}")));
     let owners = object["metadata"]["ownerReferences"].as_array().map(Vec::as_slice).unwrap_or_default();
     let [owner] = owners else {
         let only = if owners.is_empty() { "an owner" } else { "a single owner" };
@@ -219,7 +219,7 @@ fn check_status(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
         ("status", "extendedResourceClaimStatus", "extended resource claim status"),
     ];
     match kept.iter().find(|(part, field, _)| a.old.is_some_and(|old| old[part][field] != object[part][field])) {
-        Some((.., what)) => Err(a.refuse(meta::name(object), &format!("node {node:?} cannot update {what}"))),
+        Some((.., what)) => Err(a.forbidden(meta::name(object), &format!("node {node:?} cannot update {what}"))),
         None => Ok(()),
     }
 }
@@ -228,14 +228,14 @@ fn check_claim(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Api
     let rest = |claim: &Value| {
         let mut claim = claim.clone();
         meta::metadata_mut(&mut claim).retain(|name, _| name != "managedFields" && name != "resourceVersion");
-        RESIZING.iter().for_each(|field| claim["status"][field] = Value::Null);
+        RESIZE_STATUS_FIELDS.iter().for_each(|field| claim["status"][field] = Value::Null);
         claim
     };
     if a.old.is_none_or(|old| rest(old) == rest(object)) {
         return Ok(());
     }
     let why = format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions");
-    Err(a.refuse(meta::name(object), &why))
+    Err(a.forbidden(meta::name(object), &why))
 }
 
 fn check_request(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
@@ -245,7 +245,7 @@ fn check_request(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     if is_own || SIGNERS.iter().all(|signer| request["spec"]["signerName"] != *signer) {
         return Ok(());
     }
-    Err(a.refuse(meta::name(request), &format!("can only create a node CSR with CN={user}")))
+    Err(a.forbidden(meta::name(request), &format!("can only create a node CSR with CN={user}")))
 }
 
 fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
@@ -257,23 +257,23 @@ fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Api
     // An eviction arrives here as the deletion that it causes.
     if a.writer.request.is_some_and(|request| request.info.subresource == "eviction") {
         let why = format!("node {node} can only evict pods with spec.nodeName set to itself");
-        return Err(a.refuse(meta::name(object), &why));
+        return Err(a.forbidden(meta::name(object), &why));
     }
     let verb = match a.operation {
         Operation::Create => "create pods with",
         Operation::Update | Operation::Connect => "update pod status for pods with",
         Operation::Delete => "delete pods with",
     };
-    Err(a.refuse(meta::name(object), &format!("node {node:?} can only {verb} spec.nodeName set to itself")))
+    Err(a.forbidden(meta::name(object), &format!("node {node:?} can only {verb} spec.nodeName set to itself")))
 }
 
 fn check_lease(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     let name = meta::name(object);
     if meta::namespace(object) != LEASE_NAMESPACE {
-        return Err(a.refuse(name, &format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace")));
+        return Err(a.forbidden(name, &format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace")));
     }
     if name != node {
-        return Err(a.refuse(name, "can only access node lease with the same name as the requesting node"));
+        return Err(a.forbidden(name, "can only access node lease with the same name as the requesting node"));
     }
     Ok(())
 }
@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_that_are_not_a_kubelets() {
+    fn restricted_node_labels() {
         for own in ["kubernetes.io/os", "node.kubernetes.io/x", "a.kubelet.kubernetes.io/x", "example.com/role", "role"]
         {
             assert!(!is_restricted(own), "{own}");
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_static_pod_must_not_reach() {
+    fn mirror_pod_references_are_found() {
         let check = |spec: Value, expected: Option<&str>| assert_eq!(referenced(&spec), expected, "{spec}");
         check(json!({"containers": [{"env": [{"name": "a", "value": "b"}]}], "volumes": [{"hostPath": {}}]}), None);
         check(json!({"containers": [{"envFrom": [{"secretRef": {"name": "a"}}]}]}), Some("secrets"));

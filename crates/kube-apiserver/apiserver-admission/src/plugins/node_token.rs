@@ -19,33 +19,33 @@ pub fn check(a: &Attributes<'_>, namespace: &str, account: &str, token: &Value) 
     }
     let reference = &token["spec"]["boundObjectRef"];
     if reference["apiVersion"] != "v1" || reference["kind"] != "Pod" || text(&reference["name"]).is_empty() {
-        return Err(a.refuse(account, "node requested token not bound to a pod"));
+        return Err(a.forbidden(account, "node requested token not bound to a pod"));
     }
     if text(&reference["uid"]).is_empty() {
-        return Err(a.refuse(account, "node requested token with a pod binding without a uid"));
+        return Err(a.forbidden(account, "node requested token with a pod binding without a uid"));
     }
     if items(&token["spec"]["audiences"]).count() > 1 {
-        return Err(a.refuse(account, "node may only request 0 or 1 audiences"));
+        return Err(a.forbidden(account, "node may only request 0 or 1 audiences"));
     }
     let audience = text(&token["spec"]["audiences"][0]);
     let pod = a.listers.cached("pods").get(&format!("{namespace}/{}", text(&reference["name"])));
     let pod = pod.and_then(|pod| name_and_volumes(&pod.body)).unwrap_or_default();
     let asked = authz::Attributes::resource(VERB, "", audience, namespace, account).in_version("v1");
-    let referenced = asks_for(a.listers, &pod, audience);
+    let referenced = requests_audience(a.listers, &pod, audience);
     if referenced == Ok(true) || a.authorizer.decide(a.writer.user, &asked).allowed {
         return Ok(());
     }
     if let Err(missing) = referenced {
-        return Err(a.refuse(account, &format!("error validating audience {audience:?}: {missing}")));
+        return Err(a.forbidden(account, &format!("error validating audience {audience:?}: {missing}")));
     }
     let user = &a.writer.user.name;
     let why = format!(
         "audience {audience:?} not found in pod spec volume, {user} is not authorized to request tokens for this audience"
     );
-    Err(a.refuse(account, &why))
+    Err(a.forbidden(account, &why))
 }
 
-/// Decodes the fields of a cached pod that [`asks_for`] reads.
+/// Decodes the fields of a cached pod that [`requests_audience`] reads.
 fn name_and_volumes(pod: &[u8]) -> Option<Value> {
     const FIELDS: Fields = Fields::Only(&[
         ("metadata", Fields::Only(&[("name", Fields::All), ("namespace", Fields::All)])),
@@ -58,7 +58,7 @@ fn name_and_volumes(pod: &[u8]) -> Option<Value> {
 
 /// Returns whether a projected volume of the pod, or the CSI driver of one of its volumes, requests this audience.
 /// If none does, an error names the first object that is missing.
-fn asks_for(listers: &dyn Listers, pod: &Value, audience: &str) -> Result<bool, String> {
+fn requests_audience(listers: &dyn Listers, pod: &Value, audience: &str) -> Result<bool, String> {
     let volumes = || items(&pod["spec"]["volumes"]);
     let matches = |request: &Value| text(&request["audience"]) == audience;
     let sources = volumes().flat_map(|volume| items(&volume["projected"]["sources"]));

@@ -28,7 +28,7 @@ pub async fn validate(
     let require = |version: &str, subresource: &str, access: authz::Attributes, why: &str| {
         let access = authz::Attributes { version: version.to_owned(), subresource: subresource.to_owned(), ..access };
         let decision = a.authorizer.decide(a.writer.user, &access);
-        if decision.allowed { Ok(()) } else { Err(a.refuse(name, &format!("{why}: {}, <nil>", decision.reason))) }
+        if decision.allowed { Ok(()) } else { Err(a.forbidden(name, &format!("{why}: {}, <nil>", decision.reason))) }
     };
     if a.operation == Operation::Update {
         let delete = authz::Attributes::resource("delete", &row.group, &row.plural, namespace, name);
@@ -51,7 +51,7 @@ pub async fn validate(
                 "cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion \
                  {api_version} Kind {kind}: no matches for kind {kind:?} in version {api_version:?}"
             );
-            return Err(a.refuse(name, &why));
+            return Err(a.forbidden(name, &why));
         };
         let namespace = if is_namespaced { namespace } else { "" };
         let update = authz::Attributes::resource("update", &gvk.group, &plural, namespace, owner_name);

@@ -32,12 +32,12 @@ pub async fn validate(a: &Attributes<'_>, group: &Value) -> Result<(), ApiError>
     let why = match a.listers.caches().get("workloads").and_then(|all| all.get(&key)).map(|found| found.value()) {
         None => format!("Workload {name:?} not found"),
         Some(workload) if meta::is_deleting(&workload) => format!("Workload {name:?} is being deleted"),
-        Some(workload) if has(&workload, template) => return Ok(()),
+        Some(workload) if has_template(&workload, template) => return Ok(()),
         Some(_) => format!("PodGroupTemplate {template:?} not found in Workload {name:?}"),
     };
-    Err(a.refuse(meta::name_or_prefix(group), &why))
+    Err(a.forbidden(meta::name_or_prefix(group), &why))
 }
 
-fn has(workload: &Value, template: &str) -> bool {
+fn has_template(workload: &Value, template: &str) -> bool {
     workload["spec"]["podGroupTemplates"].as_array().into_iter().flatten().any(|own| own["name"] == template)
 }

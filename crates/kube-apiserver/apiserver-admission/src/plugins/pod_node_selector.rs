@@ -41,13 +41,15 @@ fn check(a: &Attributes<'_>, pod: &Value, required: &Labels) -> Result<(), ApiEr
     let selected = || pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
     if selected().any(|(key, value)| required.get(key).is_some_and(|wanted| value != wanted)) {
         return Err(
-            a.refuse(meta::name(pod), "pod node label selector conflicts with its namespace node label selector")
+            a.forbidden(meta::name(pod), "pod node label selector conflicts with its namespace node label selector")
         );
     }
     if let Some(allowed) = a.flags.settings.node_selectors.allowed.get(meta::namespace(pod))
         && selected().any(|(key, value)| allowed.get(key).is_none_or(|wanted| value != wanted))
     {
-        return Err(a.refuse(meta::name(pod), "pod node label selector labels conflict with its namespace whitelist"));
+        return Err(
+            a.forbidden(meta::name(pod), "pod node label selector labels conflict with its namespace whitelist")
+        );
     }
     Ok(())
 }

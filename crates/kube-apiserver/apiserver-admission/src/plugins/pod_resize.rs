@@ -16,24 +16,24 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
     let Some(node) = a.node_of(pod).await? else { return Ok(()) };
     let typed = codec::from_value::<Pod>(pod).map_err(ApiError::internal)?;
-    let (reason, why) = match (other_system(&node), shortage(&typed, &node)) {
+    let (reason, why) = match (unsupported_os(&node), insufficient_resources(&typed, &node)) {
         (Some(why), _) => ("UnsupportedPlatform", why),
         (_, Some(why)) => ("NodeCapacity", why),
         _ => return Ok(()),
     };
     // Autoscalers read the cause.
     let cause = StatusCause { reason: Some(reason.to_owned()), ..StatusCause::default() };
-    Err(a.refuse(meta::name(pod), &why).with_causes(vec![cause]))
+    Err(a.forbidden(meta::name(pod), &why).with_causes(vec![cause]))
 }
 
-fn other_system(node: &Node) -> Option<String> {
+fn unsupported_os(node: &Node) -> Option<String> {
     let system = node.metadata.labels.as_ref()?.get("kubernetes.io/os").filter(|system| *system != "linux")?;
     let name = node.metadata.name.as_deref().unwrap_or_default();
     Some(format!("pod resize is only supported on linux nodes, node {name:?} is {system:?}"))
 }
 
 /// Describes the resources that the node lacks even when empty. Other pods are ignored, because they may terminate.
-fn shortage(pod: &Pod, node: &Node) -> Option<String> {
+fn insufficient_resources(pod: &Pod, node: &Node) -> Option<String> {
     let mut requests = pod_amounts::of(pod, Count::Asked).requests;
     requests.add(&Amounts::of(pod.spec.as_ref()?.overhead.as_ref()));
     let allocatable = Amounts::of(node.status.as_ref().and_then(|status| status.allocatable.as_ref()));

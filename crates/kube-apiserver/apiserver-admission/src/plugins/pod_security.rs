@@ -39,7 +39,7 @@ pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError
     if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
         && let Some(policy) = policy(a, object, template)
     {
-        advise(a, policy, &mut LazyPod::new(template))?;
+        audit_and_warn(a, policy, &mut LazyPod::new(template))?;
     }
     Ok(())
 }
@@ -48,8 +48,8 @@ pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError
 fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     let (settings, name) = (&a.flags.settings.pod_security, meta::namespace(object));
     if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
-        note(a, "exempt", || why.to_owned());
-        a.pod_security_metrics.exempted(counted_as(a));
+        annotate_audit(a, "exempt", || why.to_owned());
+        a.pod_security_metrics.exempted(metric_labels(a));
         return None;
     }
     let namespace = a.listers.cached("namespaces").get(name);
@@ -61,7 +61,7 @@ fn effective(a: &Attributes<'_>, standard: Standard) -> Standard {
     standard.at(a.listers.builtin().features.version())
 }
 
-fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
+fn metric_labels(a: &Attributes<'_>) -> [&'static str; 3] {
     [
         if a.old.is_none() { "create" } else { "update" },
         if a.kind.is("", "pods") { "pod" } else { "controller" },
@@ -69,7 +69,7 @@ fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
     ]
 }
 
-fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
+fn annotate_audit(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
     if let Some(request) = a.writer.request {
         request.audit(|audit_context| audit_context.annotate(format!("{PREFIX}{key}"), value()));
     }
@@ -77,28 +77,28 @@ fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
 
 fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
-    note(a, "enforce-policy", || policy.enforce.to_string());
+    annotate_audit(a, "enforce-policy", || policy.enforce.to_string());
     let lazy = &mut LazyPod::new(pod);
     let found = lazy.findings(effective(a, policy.enforce))?;
-    a.pod_security_metrics.evaluated(counted_as(a), "enforce", policy.enforce, found.is_empty());
+    a.pod_security_metrics.evaluated(metric_labels(a), "enforce", policy.enforce, found.is_empty());
     if found.is_empty() {
-        return advise(a, policy, lazy);
+        return audit_and_warn(a, policy, lazy);
     }
-    advise(a, Policy { audit: policy.audit, ..Policy::default() }, lazy)?;
-    Err(a.refuse(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
+    audit_and_warn(a, Policy { audit: policy.audit, ..Policy::default() }, lazy)?;
+    Err(a.forbidden(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
 }
 
 /// Reports violations of the audit and warn modes.
-fn advise(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
+fn audit_and_warn(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
     let mut words = |mode: &'static str, standard: Standard| {
         let found = pod.findings(effective(a, standard))?;
         if found.is_empty() {
             return Ok(None);
         }
-        a.pod_security_metrics.evaluated(counted_as(a), mode, standard, false);
+        a.pod_security_metrics.evaluated(metric_labels(a), mode, standard, false);
         Ok::<_, ApiError>(Some(format!("would violate PodSecurity \"{standard}\": {found}")))
     };
-    words("audit", policy.audit)?.into_iter().for_each(|words| note(a, "audit-violations", || words));
+    words("audit", policy.audit)?.into_iter().for_each(|words| annotate_audit(a, "audit-violations", || words));
     words("warn", policy.warn)?.into_iter().for_each(|words| a.writer.warn(words));
     Ok(())
 }

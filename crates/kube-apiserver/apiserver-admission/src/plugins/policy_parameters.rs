@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_reference_reads() {
+    fn a_param_ref_maps_to_a_verb_and_name() {
         assert_eq!(of_reference(&json!({"name": "a", "namespace": "n"})), ["get", "n", "a"]);
         assert_eq!(of_reference(&json!({"name": "a"})), ["get", "", "a"]);
         assert_eq!(of_reference(&json!({"selector": {}})), ["list", "", ""]);

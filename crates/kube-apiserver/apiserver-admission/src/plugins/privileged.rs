@@ -17,10 +17,10 @@ pub fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     }
     let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural));
     let at = if a.kind.is("", "pods") { Some("") } else { template.map(|(_, _, at)| *at) };
-    a.require_valid(object, &at.map(|at| found(object, &format!("{at}/spec"))).unwrap_or_default())
+    a.require_valid(object, &at.map(|at| privileged_containers(object, &format!("{at}/spec"))).unwrap_or_default())
 }
 
-fn found(object: &Value, at: &str) -> ErrorList {
+fn privileged_containers(object: &Value, at: &str) -> ErrorList {
     let path = || Path::new(&at.trim_start_matches('/').replace('/', "."));
     let spec = object.pointer(at).unwrap_or_default();
     let mut errors = ErrorList::new();
@@ -45,7 +45,7 @@ mod tests {
     fn privileged_containers_are_named() {
         let containers = json!([{"name": "a"}, {"name": "b", "securityContext": {"privileged": true}}]);
         let check = |object: Value, spec: &str, expected: &str| {
-            assert_eq!(found(&object, spec).to_string(), expected);
+            assert_eq!(privileged_containers(&object, spec).to_string(), expected);
         };
         let pod = json!({"spec": {"containers": containers}});
         let words = "Forbidden: disallowed by cluster policy";

@@ -13,19 +13,21 @@ pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> 
         return Ok(());
     }
     let name = pod.pointer("/spec/runtimeClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let class = if name.is_empty() { None } else { Some(named(a, pod, &name).await?) };
+    let class = if name.is_empty() { None } else { Some(find_class(a, pod, &name).await?) };
     let applied = match &class {
         Some(class) => apply(class, &mut pod["spec"]),
         None => overhead(&Value::Null, &mut pod["spec"]),
     };
-    applied.map_err(|why| a.refuse(meta::name_or_prefix(pod), &why))
+    applied.map_err(|why| a.forbidden(meta::name_or_prefix(pod), &why))
 }
 
-async fn named(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
+async fn find_class(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
     let classes = a.listers.cached("runtimeclasses");
-    a.listers.caches().own_writes(classes).await?;
+    a.listers.caches().wait_for_own_writes(classes).await?;
     let found = classes.get(name).map(|c| c.value());
-    found.ok_or_else(|| a.refuse(meta::name_or_prefix(pod), &format!("pod rejected: RuntimeClass {name:?} not found")))
+    found.ok_or_else(|| {
+        a.forbidden(meta::name_or_prefix(pod), &format!("pod rejected: RuntimeClass {name:?} not found"))
+    })
 }
 
 fn apply(class: &Value, spec: &mut Value) -> Result<(), String> {
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_gives_what_it_has() {
+    fn a_class_sets_overhead_and_scheduling() {
         let class = json!({
             "overhead": {"podFixed": {"cpu": "250m"}},
             "scheduling": {"nodeSelector": {"vm": "yes"}, "tolerations": [{"key": "vm", "operator": "Exists"}]},
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overhead_may_be_written_otherwise() {
+    fn overhead_is_compared_by_quantity() {
         let spec = json!({"overhead": {"memory": "1024"}});
         check(
             &json!({"overhead": {"podFixed": {"memory": "1Ki"}}}),

@@ -46,7 +46,7 @@ async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiE
     let namespace = meta::namespace(pod);
     let key = format!("{namespace}/{name}");
     let cache = a.listers.cached("serviceaccounts");
-    a.listers.caches().own_writes(cache).await?;
+    a.listers.caches().wait_for_own_writes(cache).await?;
     if let Some(found) = cache.get(&key) {
         return Ok(settings(&found));
     }
@@ -66,14 +66,15 @@ async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiE
 
 /// Decodes a ServiceAccount, or returns null if it sets neither field that pods inherit.
 fn settings(account: &Entry) -> Value {
-    let has_settings = account.mentions("automountServiceAccountToken") || account.mentions("imagePullSecrets");
+    let has_settings =
+        account.body_contains("automountServiceAccountToken") || account.body_contains("imagePullSecrets");
     if has_settings { account.value() } else { Value::Null }
 }
 
 pub fn missing(a: &Attributes<'_>, pod: &Value, name: &str) -> ApiError {
     let namespace = meta::namespace(pod);
     let why = format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
-    a.refuse(meta::name_or_prefix(pod), &why)
+    a.forbidden(meta::name_or_prefix(pod), &why)
 }
 
 fn automounts(pod: &Value, account: &Value) -> bool {
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_decides_before_the_account() {
+    fn the_pod_overrides_the_service_account() {
         let check = |pod: Value, account: Value, expected| assert_eq!(automounts(&pod, &account), expected);
         check(json!({}), json!({}), true);
         check(json!({}), json!({"automountServiceAccountToken": false}), false);

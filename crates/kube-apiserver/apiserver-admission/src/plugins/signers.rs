@@ -28,7 +28,7 @@ pub async fn validate_trust_bundle(a: &Attributes<'_>, bundle: &Value) -> Result
     if signer.is_empty() || a.old.is_some_and(is_unchanged) || may_act_for_signer(a, signer, "attest") {
         return Ok(());
     }
-    Err(a.refuse(meta::name(bundle), &format!("user not permitted to attest for signerName {signer:?}")))
+    Err(a.forbidden(meta::name(bundle), &format!("user not permitted to attest for signerName {signer:?}")))
 }
 
 /// Requires `sign` to change the status of a request. Upstream checks this in validation, so it cannot be disabled.

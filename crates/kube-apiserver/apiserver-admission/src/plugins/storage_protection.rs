@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 
-const HELD: [(&str, &str, &str); 3] = [
+const PROTECTED_KINDS: [(&str, &str, &str); 3] = [
     ("", "persistentvolumeclaims", "kubernetes.io/pvc-protection"),
     ("", "persistentvolumes", "kubernetes.io/pv-protection"),
     ("storage.k8s.io", "volumeattributesclasses", "kubernetes.io/vac-protection"),
@@ -18,7 +18,7 @@ pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiErro
     if a.operation != Operation::Create || !a.subresource.is_empty() {
         return Ok(());
     }
-    if let Some((_, _, finalizer)) = HELD.iter().find(|(group, plural, _)| a.kind.is(group, plural)) {
+    if let Some((_, _, finalizer)) = PROTECTED_KINDS.iter().find(|(group, plural, _)| a.kind.is(group, plural)) {
         add_finalizer(object, finalizer);
     }
     Ok(())
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn held_once_beside_others() {
+    fn the_finalizer_is_added_once_and_others_are_kept() {
         let check = |given: Value, expected: Value| {
             let mut object = json!({"metadata": {"finalizers": given}});
             add_finalizer(&mut object, "f");

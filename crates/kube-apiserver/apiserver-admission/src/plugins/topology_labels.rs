@@ -32,7 +32,7 @@ async fn label(listers: &dyn Listers, node: &str, object: &mut Value) -> Result<
     let nodes = listers.cached("minions");
     // Nodes are written all the time, and scheduling must not wait for each of those writes.
     if nodes.get(node).is_none() {
-        listers.caches().own_writes(nodes).await?;
+        listers.caches().wait_for_own_writes(nodes).await?;
     }
     let Some(node) = nodes.get(node) else { return Ok(()) };
     for (key, value) in LABELS.iter().filter_map(|key| Some((key, node.label(key)?))) {

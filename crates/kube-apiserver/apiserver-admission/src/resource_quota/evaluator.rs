@@ -39,7 +39,7 @@ pub struct QuotaEvaluator(Box<[Shard]>);
 
 #[derive(Default)]
 struct Shard {
-    turn: Mutex<()>,
+    batch_lock: Mutex<()>,
     waiting: parking_lot::Mutex<Vec<PendingCharge>>,
 }
 
@@ -48,11 +48,11 @@ struct PendingCharge {
     demand: Arc<Demand>,
     now: Timestamp,
     dry_run: bool,
-    answer: oneshot::Sender<Result<Charge, Refusal>>,
+    reply: oneshot::Sender<Result<Charge, ChargeError>>,
 }
 
 #[derive(Clone, Debug)]
-pub enum Refusal {
+pub enum ChargeError {
     /// A quota would be exceeded, or the object does not specify a resource that the quota tracks.
     Exceeded(String),
     Failed(ApiError),
@@ -84,25 +84,25 @@ impl QuotaEvaluator {
         demand: Demand,
         now: Timestamp,
         dry_run: bool,
-    ) -> Result<Charge, Refusal> {
+    ) -> Result<Charge, ChargeError> {
         let (shard, namespace, demand) = (self.shard(namespace), Arc::<str>::from(namespace), Arc::new(demand));
         loop {
-            let (answer, mut answered) = oneshot::channel();
-            let asked = PendingCharge { namespace: namespace.clone(), demand: demand.clone(), now, dry_run, answer };
-            shard.waiting.lock().push(asked);
-            let turn = tokio::select! {
+            let (reply, mut answered) = oneshot::channel();
+            let pending = PendingCharge { namespace: namespace.clone(), demand: demand.clone(), now, dry_run, reply };
+            shard.waiting.lock().push(pending);
+            let batch_lock = tokio::select! {
                 biased;
-                answer = &mut answered => match answer {
-                    Ok(answer) => return answer,
+                reply = &mut answered => match reply {
+                    Ok(reply) => return reply,
                     // The request that was evaluating the batch has been cancelled.
                     Err(_) => continue,
                 },
-                turn = shard.turn.lock() => turn,
+                batch_lock = shard.batch_lock.lock() => batch_lock,
             };
-            settle(api, &namespace, shard.take(&namespace)).await;
-            drop(turn);
-            if let Ok(answer) = answered.await {
-                return answer;
+            process_batch(api, &namespace, shard.take(&namespace)).await;
+            drop(batch_lock);
+            if let Ok(reply) = answered.await {
+                return reply;
             }
         }
     }
@@ -118,10 +118,11 @@ impl Shard {
     /// Takes the pending charges of a namespace whose requests are still waiting.
     fn take(&self, namespace: &str) -> Vec<PendingCharge> {
         let mut waiting = self.waiting.lock();
-        let (taken, left) = std::mem::take(&mut *waiting).into_iter().partition(|asked| &*asked.namespace == namespace);
+        let (taken, left) =
+            std::mem::take(&mut *waiting).into_iter().partition(|pending| &*pending.namespace == namespace);
         *waiting = left;
         let taken: Vec<PendingCharge> = taken;
-        taken.into_iter().filter(|asked| !asked.answer.is_closed()).collect()
+        taken.into_iter().filter(|pending| !pending.reply.is_closed()).collect()
     }
 }
 
@@ -176,8 +177,8 @@ impl Quota {
 
 /// A request being evaluated: what it adds to each quota, and how much of that has been written.
 struct ChargeRequest {
-    asked: PendingCharge,
-    verdict: Result<Vec<Amounts>, Refusal>,
+    pending: PendingCharge,
+    verdict: Result<Vec<Amounts>, ChargeError>,
     written: Vec<(Arc<Quota>, Amounts)>,
 }
 
@@ -188,52 +189,52 @@ impl ChargeRequest {
 }
 
 /// Evaluates a batch, writes its usage, and responds to each request.
-async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharge>) {
-    if asked.is_empty() {
+async fn process_batch(api: &dyn QuotaStorage, namespace: &str, pending: Vec<PendingCharge>) {
+    if pending.is_empty() {
         return;
     }
-    let (mut quotas, verdicts) = match evaluate_confirmed(api, namespace, &asked).await {
+    let (mut quotas, verdicts) = match evaluate_confirmed(api, namespace, &pending).await {
         Ok(evaluate_confirmed) => evaluate_confirmed,
-        Err(error) => (Vec::new(), asked.iter().map(|_| Err(Refusal::Failed(error.clone()))).collect()),
+        Err(error) => (Vec::new(), pending.iter().map(|_| Err(ChargeError::Failed(error.clone()))).collect()),
     };
-    let cases = asked.into_iter().zip(verdicts);
-    let mut cases: Vec<ChargeRequest> =
-        cases.map(|(asked, verdict)| ChargeRequest { asked, verdict, written: Vec::new() }).collect();
+    let requests = pending.into_iter().zip(verdicts);
+    let mut requests: Vec<ChargeRequest> =
+        requests.map(|(pending, verdict)| ChargeRequest { pending, verdict, written: Vec::new() }).collect();
     for (at, quota) in quotas.iter_mut().enumerate() {
-        write_one(api, quota, at, &mut cases).await;
+        write_one(api, quota, at, &mut requests).await;
     }
     let mut unused = Charge::default();
-    for case in cases {
+    for case in requests {
         let charge = Charge(case.written);
         match case.verdict {
             // The request may have been cancelled, which leaves its charge unused.
             Ok(_) => {
-                case.asked.answer.send(Ok(charge)).err().and_then(Result::ok).into_iter().for_each(|c| unused.join(c))
+                case.pending.reply.send(Ok(charge)).err().and_then(Result::ok).into_iter().for_each(|c| unused.join(c))
             }
             Err(why) => {
                 // One quota may have been charged before another one refused.
                 unused.join(charge);
-                let _ = case.asked.answer.send(Err(why));
+                let _ = case.pending.reply.send(Err(why));
             }
         }
     }
     unused.refund(api).await;
 }
 
-type Verdicts = Vec<Result<Vec<Amounts>, Refusal>>;
+type Verdicts = Vec<Result<Vec<Amounts>, ChargeError>>;
 
 /// Evaluates a batch against the cached quotas. The cache may lag, so a denial is confirmed against the store.
 async fn evaluate_confirmed(
     api: &dyn QuotaStorage,
     namespace: &str,
-    asked: &[PendingCharge],
+    pending: &[PendingCharge],
 ) -> Result<(Vec<Quota>, Verdicts), ApiError> {
     let cache = api.cached("resourcequotas");
-    api.caches().own_writes(cache).await?;
+    api.caches().wait_for_own_writes(cache).await?;
     let entries = cache.in_namespace(namespace);
     let cached = entries.iter().map(|e| Quota::new(e.value(), e.revision));
     let quotas: Vec<Quota> = cached.collect::<Result<_, _>>()?;
-    let verdicts = evaluate(&quotas, asked);
+    let verdicts = evaluate(&quotas, pending);
     if verdicts.iter().all(Result::is_ok) {
         return Ok((quotas, verdicts));
     }
@@ -242,29 +243,29 @@ async fn evaluate_confirmed(
         let found = api.get_quota(namespace, meta::name(&quota.value)).await?;
         live.extend(found.map(Quota::of).transpose()?);
     }
-    let verdicts = evaluate(&live, asked);
+    let verdicts = evaluate(&live, pending);
     Ok((live, verdicts))
 }
 
 /// Evaluates the requests in order. Each sees the usage of those before it.
-fn evaluate(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
+fn evaluate(quotas: &[Quota], pending: &[PendingCharge]) -> Verdicts {
     let mut running: Vec<ResourceQuota> = quotas.iter().map(|q| q.typed.clone()).collect();
-    let mut one = |asked: &PendingCharge| -> Result<Vec<Amounts>, Refusal> {
-        let parts = quota::admit(&running, &asked.demand, asked.now).map_err(Refusal::Exceeded)?;
-        if asked.dry_run {
+    let mut one = |pending: &PendingCharge| -> Result<Vec<Amounts>, ChargeError> {
+        let parts = quota::admit(&running, &pending.demand, pending.now).map_err(ChargeError::Exceeded)?;
+        if pending.dry_run {
             return Ok(vec![Amounts::default(); parts.len()]);
         }
         running.iter_mut().zip(&parts).for_each(|(quota, part)| quota::add(quota, part));
         Ok(parts)
     };
-    asked.iter().map(&mut one).collect()
+    pending.iter().map(&mut one).collect()
 }
 
 /// Writes one quota for the whole batch. After a conflict, it keeps the requests that still fit.
-async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: &mut [ChargeRequest]) {
+async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, requests: &mut [ChargeRequest]) {
     loop {
         let mut typed = quota.typed.clone();
-        let parts: Vec<&Amounts> = cases.iter().filter_map(|case| case.part(at)).collect();
+        let parts: Vec<&Amounts> = requests.iter().filter_map(|case| case.part(at)).collect();
         if parts.is_empty() {
             return;
         }
@@ -278,7 +279,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
         match newer {
             Ok(Ok(written)) => {
                 let written = Arc::new(written);
-                for case in cases.iter_mut() {
+                for case in requests.iter_mut() {
                     let part = case.part(at).cloned();
                     case.written.extend(part.map(|part| (written.clone(), part)));
                 }
@@ -286,13 +287,13 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
             }
             Ok(Err(Some(newer))) => {
                 *quota = newer;
-                reevaluate(&quota.typed, at, cases);
+                reevaluate(&quota.typed, at, requests);
             }
             // The quota has been deleted, so it no longer applies.
             Ok(Err(None)) => return,
             Err(error) => {
-                for case in cases.iter_mut().filter(|case| case.part(at).is_some()) {
-                    case.verdict = Err(Refusal::Failed(error.clone()));
+                for case in requests.iter_mut().filter(|case| case.part(at).is_some()) {
+                    case.verdict = Err(ChargeError::Failed(error.clone()));
                 }
                 return;
             }
@@ -300,19 +301,19 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
     }
 }
 
-fn reevaluate(quota: &ResourceQuota, at: usize, cases: &mut [ChargeRequest]) {
+fn reevaluate(quota: &ResourceQuota, at: usize, requests: &mut [ChargeRequest]) {
     let mut running = quota.clone();
-    for case in cases {
+    for case in requests {
         let Ok(parts) = &mut case.verdict else { continue };
         if parts[at].is_empty() {
             continue;
         }
-        match quota::charge(&running, &case.asked.demand, case.asked.now) {
+        match quota::charge(&running, &case.pending.demand, case.pending.now) {
             Ok(part) => {
                 quota::add(&mut running, &part);
                 parts[at] = part;
             }
-            Err(why) => case.verdict = Err(Refusal::Exceeded(why)),
+            Err(why) => case.verdict = Err(ChargeError::Exceeded(why)),
         }
     }
 }

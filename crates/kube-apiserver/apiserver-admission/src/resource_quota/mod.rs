@@ -9,7 +9,7 @@ use k8s_openapi::api::resource::v1::DeviceClass;
 use registry::quota::{self, Demand, Subject};
 use serde_json::Value;
 
-use self::evaluator::{Charge, QuotaEvaluator, QuotaStorage, Refusal};
+use self::evaluator::{Charge, ChargeError, QuotaEvaluator, QuotaStorage};
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 
@@ -24,7 +24,7 @@ pub async fn charge(
     if namespace.is_empty() || !may_count(a, object) {
         return Ok(Charge::default());
     }
-    a.listers.caches().own_writes(cache).await?;
+    a.listers.caches().wait_for_own_writes(cache).await?;
     let resource = quota::resource_name(&a.kind.row.group, &a.kind.row.plural);
     let limited = Some(&a.flags.settings.limited_resources).filter(|limited| limited.concerns(&resource));
     if cache.is_empty() && limited.is_none() {
@@ -40,7 +40,7 @@ pub async fn charge(
     let demand = Demand { new: read(object)?, old: a.old.map(read).transpose()?, lenient: a.subresource == "status" };
     let now = a.writer.now;
     if let Some(limited) = limited {
-        limited.check(&resource, &quotas, &demand, now).map_err(|why| a.refuse(meta::name(object), &why))?;
+        limited.check(&resource, &quotas, &demand, now).map_err(|why| a.forbidden(meta::name(object), &why))?;
     }
     quotas.retain(|q| quota::concerns(q, &resource));
     if quota::admit(&quotas, &demand, now).is_ok_and(|added| added.iter().all(|amounts| amounts.is_empty())) {
@@ -49,8 +49,8 @@ pub async fn charge(
     // Boxed, or the future of every write would reserve space for it and copy that between calls.
     let charged = Box::pin(evaluator.charge(storage, namespace, demand, now, a.writer.dry_run)).await;
     charged.map_err(|refusal| match refusal {
-        Refusal::Exceeded(why) => a.refuse(meta::name(object), &why),
-        Refusal::Failed(error) => error,
+        ChargeError::Exceeded(why) => a.forbidden(meta::name(object), &why),
+        ChargeError::Failed(error) => error,
     })
 }
 

@@ -31,7 +31,7 @@ impl Token<'_> {
         let known =
             || secrets.get(&key).and_then(|secret| self.check(&secret.value(), Timestamp::now())).ok_or(Error::Foreign);
         // Check the cache first, so that a made-up token causes no request to the store.
-        drop(caches.own_writes(secrets).await);
+        drop(caches.wait_for_own_writes(secrets).await);
         known()?;
         // The token may just have been revoked through another server.
         caches.fresh().await.map_err(|error| Error::Refused(error.to_string()))?;
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_must_say_all_of_it() {
+    fn a_bootstrap_secret_needs_all_its_fields() {
         let check = |key: &str, value: &str, expected: Option<&str>| {
             let mut secret = json!({"type": "bootstrap.kubernetes.io/token", "metadata": {}});
             let good = [

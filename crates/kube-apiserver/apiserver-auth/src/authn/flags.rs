@@ -86,8 +86,9 @@ impl Flags {
         egress: Egress,
     ) -> anyhow::Result<Authenticator> {
         let dialer = egress.dialer(Network::ControlPlane);
-        let (algorithms, own) = (self.oidc_signing_algs.clone(), tokens.issuers().to_vec());
-        let flags = FlagSettings { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own, egress };
+        let (algorithms, own_issuers) = (self.oidc_signing_algs.clone(), tokens.issuers().to_vec());
+        let flags =
+            FlagSettings { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own_issuers, egress };
         let structured = match &self.authentication_config {
             Some(path) => Reloadable::file(path, metrics, Structured::reader(flags))?,
             None => Reloadable::fixed(Structured::of_flags(&flags)?),

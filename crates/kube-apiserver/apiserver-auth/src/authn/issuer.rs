@@ -34,7 +34,7 @@ const ALGORITHMS: [&str; 8] = ["RS256", "RS384", "RS512", "ES256", "ES384", "PS2
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JwtAuthenticator {
-    issuer: Place,
+    issuer: IssuerConfig,
     #[serde(default)]
     claim_validation_rules: Vec<mapping::Rule>,
     claim_mappings: mapping::Claims,
@@ -44,7 +44,7 @@ pub struct JwtAuthenticator {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Place {
+struct IssuerConfig {
     url: String,
     #[serde(rename = "discoveryURL")]
     discovery_url: Option<String>,
@@ -60,17 +60,17 @@ pub struct Issuer {
     audiences: Vec<String>,
     algorithms: Vec<Algorithm>,
     mapping: Mapping,
-    source: Arc<Source>,
+    source: Arc<KeySource>,
 }
 
 /// An issuer's key endpoint, and the keys fetched from it.
-struct Source {
+struct KeySource {
     issuer: String,
     discovery: String,
     remote: Remote,
     keys: ArcSwap<Keys>,
     /// When the keys were last requested.
-    asked: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    last_requested: Arc<tokio::sync::Mutex<Option<Instant>>>,
     last_fetches: Mutex<LastFetches>,
     /// The CA and the egress selector.
     route: (String, Option<String>),
@@ -80,7 +80,7 @@ struct Source {
 
 /// The key sources of configurations that were read before.
 #[derive(Default)]
-pub struct KeySources(Mutex<Vec<Weak<Source>>>);
+pub struct KeySources(Mutex<Vec<Weak<KeySource>>>);
 
 impl KeySources {
     /// Lets unchanged issuers keep their keys, so that an outage of one neither blocks a reload nor locks its users out.
@@ -88,7 +88,7 @@ impl KeySources {
         let mut all = self.0.lock();
         all.retain(|source| source.strong_count() > 0);
         for Issuer { source: new, .. } in issuers {
-            let is_same = |old: &Arc<Source>| {
+            let is_same = |old: &Arc<KeySource>| {
                 (&old.issuer, &old.discovery, &old.route) == (&new.issuer, &new.discovery, &new.route)
                     && old.is_accepted.load(Ordering::Relaxed)
             };
@@ -118,7 +118,7 @@ struct Keys {
 }
 
 /// Returns the `iss` claim of a token, without verifying it.
-pub fn named_by(token: &str) -> Option<String> {
+pub fn unverified_issuer(token: &str) -> Option<String> {
     let claims = base64::prelude::BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     serde_json::from_slice::<Value>(&claims).ok()?["iss"].as_str().map(str::to_owned)
 }
@@ -131,8 +131,14 @@ impl Issuer {
         own: &[String],
         egress: &Egress,
     ) -> anyhow::Result<Self> {
-        let Place { url, discovery_url, certificate_authority, audiences, audience_match_policy, egress_selector_type } =
-            given.issuer;
+        let IssuerConfig {
+            url,
+            discovery_url,
+            certificate_authority,
+            audiences,
+            audience_match_policy,
+            egress_selector_type,
+        } = given.issuer;
         let discovery =
             discovery_url.unwrap_or_else(|| format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')));
         ensure!(url.starts_with("https://") && discovery.starts_with("https://"), "issuer: URL scheme must be https");
@@ -152,13 +158,13 @@ impl Issuer {
         let dialer =
             dialer(egress_selector_type.as_deref().unwrap_or_default(), egress).context("issuer.egressSelectorType")?;
         let remote =
-            Remote::trusting(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
-        let source = Source {
+            Remote::with_cas(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
+        let source = KeySource {
             issuer: url.clone(),
             discovery,
             remote,
             keys: ArcSwap::default(),
-            asked: Arc::default(),
+            last_requested: Arc::default(),
             last_fetches: Mutex::default(),
             route: (certificate_authority, egress_selector_type),
             is_accepted: AtomicBool::new(false),
@@ -190,11 +196,11 @@ impl Issuer {
     }
 
     pub async fn user(&self, token: &str) -> Result<User, String> {
-        let claims = self.verified(token).await.map_err(|why| format!("oidc: verify token: {why}"))?;
+        let claims = self.verified_claims(token).await.map_err(|why| format!("oidc: verify token: {why}"))?;
         self.mapping.user(&claims).map_err(|why| format!("oidc: {why}"))
     }
 
-    async fn verified(&self, token: &str) -> Result<Value, String> {
+    async fn verified_claims(&self, token: &str) -> Result<Value, String> {
         let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("signing algorithm {:?} is not allowed", header.alg));
@@ -206,17 +212,17 @@ impl Issuer {
         if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_TTL) {
             self.source.refresh();
         }
-        if let Some(verdict) = self.by_known_keys(token, &header) {
+        if let Some(verdict) = self.verify_with_cached_keys(token, &header) {
             return verdict;
         }
         // A rotated key may have the ID of an old one, or no ID.
         self.source.refresh();
-        drop(self.source.asked.lock().await);
-        self.by_known_keys(token, &header).ok_or("signature matches none of the issuer's keys")?
+        drop(self.source.last_requested.lock().await);
+        self.verify_with_cached_keys(token, &header).ok_or("signature matches none of the issuer's keys")?
     }
 
     /// Verifies a token with the cached keys. Returns `None` if none of them has signed it.
-    fn by_known_keys(&self, token: &str, header: &Header) -> Option<Result<Value, String>> {
+    fn verify_with_cached_keys(&self, token: &str, header: &Header) -> Option<Result<Value, String>> {
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.url]);
         validation.set_audience(&self.audiences);
@@ -264,12 +270,14 @@ fn is_claims_error(fault: &ErrorKind) -> bool {
     )
 }
 
-impl Source {
-    /// Fetches the keys while holding `asked`. It runs in its own task, because the triggering request may be cancelled
+impl KeySource {
+    /// Fetches the keys while holding `last_requested`. It runs in its own task, because the triggering request may be cancelled
     /// while others wait. If the fetch fails, the previous keys are kept.
     fn refresh(self: &Arc<Self>) {
-        let free = self.asked.clone().try_lock_owned().ok();
-        let Some(mut asked) = free.filter(|asked| asked.is_none_or(|at| at.elapsed() > MIN_FETCH_INTERVAL)) else {
+        let free = self.last_requested.clone().try_lock_owned().ok();
+        let Some(mut last_requested) =
+            free.filter(|last_requested| last_requested.is_none_or(|at| at.elapsed() > MIN_FETCH_INTERVAL))
+        else {
             return;
         };
         let this = self.clone();
@@ -281,7 +289,7 @@ impl Source {
                     tracing::warn!(issuer = this.issuer, error, "failed to fetch signing keys (JWKS) of OIDC issuer")
                 }
             }
-            *asked = Some(Instant::now());
+            *last_requested = Some(Instant::now());
         });
     }
 
@@ -326,7 +334,7 @@ mod tests {
             Issuer::new(serde_json::from_value(given).expect("read"), &[], &[], &Egress::default()).expect("an issuer");
         let token = base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"ES256"}"#) + ".e30.AA";
         assert!(futures::FutureExt::now_or_never(issuer.user(&token)).is_none());
-        assert!(issuer.source.asked.try_lock().is_err(), "others can wait for it");
+        assert!(issuer.source.last_requested.try_lock().is_err(), "others can wait for it");
         listener.accept().await.expect("the issuer is asked");
     }
 

@@ -65,7 +65,7 @@ pub struct Claims {
 }
 
 /// Returns whether the token claims the legacy issuer, without verifying it.
-pub fn is_claimed(token: &str) -> bool {
+pub fn has_legacy_issuer(token: &str) -> bool {
     #[derive(Deserialize)]
     struct Issuer {
         iss: String,
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_a_token_names_must_be_there_and_fit() {
+    fn the_secret_and_account_must_exist_and_match() {
         let secret = json!({"metadata": {}, "data": {"token": BASE64_STANDARD.encode("t")}});
         let account = json!({"metadata": {"uid": "u"}});
         let holds = |claims: &Claims, token: &str, secret: Option<&Value>, account: Option<&Value>| {
@@ -143,11 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_issuer_claims_it() {
+    fn only_the_legacy_issuer_is_recognized() {
         let token = |issuer: &str| format!("h.{}.s", BASE64_URL_SAFE_NO_PAD.encode(json!({"iss": issuer}).to_string()));
-        assert!(is_claimed(&token(ISSUER)));
+        assert!(has_legacy_issuer(&token(ISSUER)));
         assert!(
-            !is_claimed(&token("https://kubernetes.default.svc")) && !is_claimed("nonsense") && !is_claimed("a.b.c")
+            !has_legacy_issuer(&token("https://kubernetes.default.svc"))
+                && !has_legacy_issuer("nonsense")
+                && !has_legacy_issuer("a.b.c")
         );
     }
 }

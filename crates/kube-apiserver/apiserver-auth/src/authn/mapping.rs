@@ -56,17 +56,17 @@ enum Check {
 }
 
 pub struct Mapping {
-    of_claims: Vec<Check>,
+    claim_rules: Vec<Check>,
     name: Source,
     groups: Option<Source>,
     uid: Option<Source>,
     extra: Vec<(String, Source)>,
-    of_user: Vec<Check>,
+    user_rules: Vec<Check>,
 }
 
 fn compile(text: &str, name: &'static str, wanted: ResultType) -> anyhow::Result<Expression> {
     let definition = (name != CLAIMS).then_some("io.k8s.api.authentication.v1.UserInfo");
-    Ok(match_conditions::about(name, definition, text, wanted)?)
+    Ok(match_conditions::compile_with_variable(name, definition, text, wanted)?)
 }
 
 /// Converts all numbers to doubles, which is how upstream's expressions see them.
@@ -119,15 +119,15 @@ impl Source {
     }
 
     /// Returns the value, and the prefix to add to it.
-    fn value(&self, claims: &Value, with: &Variables) -> Result<(Value, &str), String> {
+    fn value(&self, claims: &Value, variables: &Variables) -> Result<(Value, &str), String> {
         Ok(match self {
             Self::Claim { name, prefix } => (claims[name].clone(), prefix.as_str()),
-            Self::Computed(expression) => (expression.json(with).map_err(|error| error.to_string())?, ""),
+            Self::Computed(expression) => (expression.json(variables).map_err(|error| error.to_string())?, ""),
         })
     }
 
-    fn texts(&self, claims: &Value, with: &Variables) -> Result<Vec<String>, String> {
-        let (value, prefix) = self.value(claims, with)?;
+    fn texts(&self, claims: &Value, variables: &Variables) -> Result<Vec<String>, String> {
+        let (value, prefix) = self.value(claims, variables)?;
         let all: Vec<String> = match value {
             Value::Null => Vec::new(),
             Value::String(one) => vec![one],
@@ -136,8 +136,8 @@ impl Source {
         Ok(all.into_iter().filter(|text| !text.is_empty()).map(|text| format!("{prefix}{text}")).collect())
     }
 
-    fn text(&self, what: &str, claims: &Value, with: &Variables) -> Result<String, String> {
-        match self.value(claims, with)? {
+    fn text(&self, what: &str, claims: &Value, variables: &Variables) -> Result<String, String> {
+        match self.value(claims, variables)? {
             (Value::String(one), prefix) if !one.is_empty() || what == "uid" || matches!(self, Self::Claim { .. }) => {
                 Ok(format!("{prefix}{one}"))
             }
@@ -155,22 +155,22 @@ impl Check {
         }
     }
 
-    fn pass(&self, claims: &Value, with: &Variables) -> Result<(), String> {
+    fn evaluate(&self, claims: &Value, variables: &Variables) -> Result<(), String> {
         match self {
             Self::Equal { claim, value } if claims[claim] == **value => Ok(()),
             Self::Equal { claim, .. } => Err(format!("required claim {claim} value does not match")),
-            Self::Holds(rule, _) if rule.holds(with).map_err(|error| error.to_string())? => Ok(()),
+            Self::Holds(rule, _) if rule.holds(variables).map_err(|error| error.to_string())? => Ok(()),
             Self::Holds(rule, message) => Err(format!("validation expression '{}' failed: {message}", rule.text())),
         }
     }
 }
 
 impl Mapping {
-    pub fn new(of_claims: Vec<Rule>, given: Claims, of_user: Vec<Rule>) -> anyhow::Result<Self> {
+    pub fn new(claim_rules: Vec<Rule>, given: Claims, user_rules: Vec<Rule>) -> anyhow::Result<Self> {
         let checks = |rules: Vec<Rule>, name| {
             rules.into_iter().map(|rule| Check::new(rule, name)).collect::<anyhow::Result<Vec<_>>>()
         };
-        check_email(&given, &of_claims)?;
+        check_email(&given, &claim_rules)?;
         let mut extra: Vec<(String, Source)> = Vec::new();
         for Extra { key, value_expression } in given.extra {
             // Keys in these domains carry privileges, such as binding a ServiceAccount to a node.
@@ -189,7 +189,7 @@ impl Mapping {
             ));
         }
         Ok(Self {
-            of_claims: checks(of_claims, CLAIMS).context("claimValidationRules")?,
+            claim_rules: checks(claim_rules, CLAIMS).context("claimValidationRules")?,
             name: Source::new(given.username, true, ResultType::String).context("claimMappings.username")?,
             groups: given
                 .groups
@@ -202,33 +202,33 @@ impl Mapping {
                 .transpose()
                 .context("claimMappings.uid")?,
             extra,
-            of_user: checks(of_user, "user").context("userValidationRules")?,
+            user_rules: checks(user_rules, "user").context("userValidationRules")?,
         })
     }
 
     pub fn user(&self, claims: &Value) -> Result<User, String> {
-        let mut with = Variables::default();
-        with.bind_object(CLAIMS, &with_doubles(claims));
-        self.of_claims.iter().try_for_each(|check| check.pass(claims, &with))?;
+        let mut variables = Variables::default();
+        variables.bind_object(CLAIMS, &with_doubles(claims));
+        self.claim_rules.iter().try_for_each(|check| check.evaluate(claims, &variables))?;
         let is_email = matches!(&self.name, Source::Claim { name, .. } if name == "email");
         if is_email && claims.get("email_verified").is_some_and(|verified| verified != true) {
             return Err("email not verified".to_owned());
         }
-        let mut user = User { name: self.name.text("username", claims, &with)?, ..User::default() };
-        user.uid = self.uid.as_ref().map(|of| of.text("uid", claims, &with)).transpose()?.unwrap_or_default();
-        user.groups = self.groups.as_ref().map(|of| of.texts(claims, &with)).transpose()?.unwrap_or_default();
+        let mut user = User { name: self.name.text("username", claims, &variables)?, ..User::default() };
+        user.uid = self.uid.as_ref().map(|of| of.text("uid", claims, &variables)).transpose()?.unwrap_or_default();
+        user.groups = self.groups.as_ref().map(|of| of.texts(claims, &variables)).transpose()?.unwrap_or_default();
         for (key, source) in &self.extra {
-            user.extra.insert(key.clone(), source.texts(claims, &with)?);
+            user.extra.insert(key.clone(), source.texts(claims, &variables)?);
         }
         if let Some(id) = claims["jti"].as_str() {
             user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={id}")]);
         }
         user.extra.retain(|_, values| !values.is_empty());
-        with.bind_object(
+        variables.bind_object(
             "user",
             &json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra}),
         );
-        self.of_user.iter().try_for_each(|check| check.pass(claims, &with))?;
+        self.user_rules.iter().try_for_each(|check| check.evaluate(claims, &variables))?;
         Ok(user)
     }
 }
@@ -242,8 +242,8 @@ mod tests {
         let rules = vec![serde_json::from_value(rule).expect("a rule")];
         let mapping = Mapping::new(Vec::new(), serde_json::from_value(mappings).expect("mappings"), rules);
         let user = mapping.map_err(|error| format!("{error:#}")).and_then(|mapping| mapping.user(claims));
-        let said = user.map_or_else(|why| why, |user| format!("{} {:?}", user.name, user.groups));
-        assert!(said.contains(expected), "{said}");
+        let outcome = user.map_or_else(|why| why, |user| format!("{} {:?}", user.name, user.groups));
+        assert!(outcome.contains(expected), "{outcome}");
     }
 
     #[test]

@@ -26,14 +26,14 @@ use apiserver_request::request::Request;
 use apiserver_storage::cache::Caches;
 use http::{HeaderMap, header};
 
-use self::service_account::{Authenticated, Error, MAX_TOKEN, Tokens};
+use self::service_account::{Authenticated, Error, MAX_TOKEN_BYTES, Tokens};
 use self::structured::Structured;
 
 pub use self::flags::Flags;
 
 /// The result of checking a connection's client certificate.
 #[derive(Clone, Copy, Debug)]
-pub enum Certified<'a> {
+pub enum CertIdentity<'a> {
     /// There is no certificate, or it names no user.
     Absent,
     User(&'a User),
@@ -73,9 +73,14 @@ impl Authenticator {
         }
     }
 
-    pub async fn request(&self, certificate: Certified<'_>, headers: &HeaderMap, path: &str) -> Result<User, ApiError> {
+    pub async fn request(
+        &self,
+        certificate: CertIdentity<'_>,
+        headers: &HeaderMap,
+        path: &str,
+    ) -> Result<User, ApiError> {
         let user = match (certificate, bearer(headers)) {
-            (Certified::User(user), _) => user.clone(),
+            (CertIdentity::User(user), _) => user.clone(),
             (_, Some(token)) => {
                 let found = self.token(token, &[]).await;
                 found
@@ -83,15 +88,15 @@ impl Authenticator {
                     .map_err(|_| ApiError::unauthorized())?
                     .user
             }
-            (Certified::Absent, None) if self.accepts_anonymous(path) => return Ok(User::anonymous()),
-            (Certified::Absent | Certified::Refused, None) => return Err(ApiError::unauthorized()),
+            (CertIdentity::Absent, None) if self.accepts_anonymous(path) => return Ok(User::anonymous()),
+            (CertIdentity::Absent | CertIdentity::Refused, None) => return Err(ApiError::unauthorized()),
         };
         Ok(user.authenticated())
     }
 
     /// Marks the audit event of a request that presented a legacy or stale ServiceAccount token.
-    pub fn annotate(&self, certificate: Certified<'_>, request: &Request) {
-        let is_used = request.is_audited() && !matches!(certificate, Certified::User(_));
+    pub fn annotate(&self, certificate: CertIdentity<'_>, request: &Request) {
+        let is_used = request.is_audited() && !matches!(certificate, CertIdentity::User(_));
         let Some(token) = bearer(&request.headers).filter(|_| is_used) else { return };
         for (name, value) in self.tokens.audit_annotations(token) {
             request.audit(|audit_context| audit_context.annotate(format!("authentication.k8s.io/{name}"), value));
@@ -100,7 +105,7 @@ impl Authenticator {
 
     /// Authenticates a bearer token for any of `audiences`, or for the API server's own if that is empty.
     pub async fn token(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
-        if token.len() > MAX_TOKEN {
+        if token.len() > MAX_TOKEN_BYTES {
             return Err(Error::Foreign);
         }
         if let Some(user) = self.token_file.as_ref().and_then(|file| file.user(token)) {
@@ -109,26 +114,28 @@ impl Authenticator {
         if let Some((caches, token)) = self.bootstrap.as_ref().zip(bootstrap_token::parse(token)) {
             return self.with_api_audiences(Box::pin(token.user(caches)).await?, audiences);
         }
-        let refusal = match self.tokens.authenticate(token, audiences).await {
+        let error = match self.tokens.authenticate(token, audiences).await {
             Ok(found) => return Ok(found),
-            Err(refusal) => refusal,
+            Err(error) => error,
         };
-        let (named, structured) = (issuer::named_by(token).unwrap_or_default(), self.structured.get());
+        let (named, structured) = (issuer::unverified_issuer(token).unwrap_or_default(), self.structured.get());
         if let Some(issuer) = structured.issuers.iter().find(|issuer| issuer.url == named) {
             return self.with_api_audiences(Box::pin(issuer.user(token)).await.map_err(Error::Refused)?, audiences);
         }
         let is_ours = self.tokens.issuers().contains(&named) || named == legacy_token::ISSUER;
-        let Some(webhook) = self.webhook.as_ref().filter(|_| !is_ours) else { return Err(refusal) };
+        let Some(webhook) = self.webhook.as_ref().filter(|_| !is_ours) else { return Err(error) };
         let wanted = if audiences.is_empty() { self.tokens.audiences() } else { audiences };
         match Box::pin(webhook.review(token, wanted)).await? {
             found if found.audiences.is_empty() => self.with_api_audiences(found.user, audiences),
-            found => Ok(Authenticated { audiences: self.tokens.common(&found.audiences, audiences)?, ..found }),
+            found => {
+                Ok(Authenticated { audiences: self.tokens.matching_audiences(&found.audiences, audiences)?, ..found })
+            }
         }
     }
 
     /// Treats a token that has no cluster audiences as valid only for the API server.
     fn with_api_audiences(&self, user: User, audiences: &[String]) -> Result<Authenticated, Error> {
-        Ok(Authenticated { user, audiences: self.tokens.common(self.tokens.audiences(), audiences)? })
+        Ok(Authenticated { user, audiences: self.tokens.matching_audiences(self.tokens.audiences(), audiences)? })
     }
 }
 

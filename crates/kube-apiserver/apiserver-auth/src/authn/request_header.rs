@@ -67,7 +67,7 @@ impl Flags {
 
 impl Rules {
     /// Returns the user in the headers, or `None` if the proxy makes the request as itself.
-    fn named(&self, headers: &HeaderMap) -> Option<User> {
+    fn user_from_headers(&self, headers: &HeaderMap) -> Option<User> {
         let first = |names: &[String]| {
             let values = names.iter().filter_map(|name| str::from_utf8(headers.get(name)?.as_bytes()).ok());
             values.map(str::to_owned).find(|value| !value.is_empty())
@@ -102,15 +102,15 @@ impl FrontProxies {
     }
 
     /// Returns a connection's client certificate, or `None` if it cannot belong to a front proxy.
-    pub fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<PeerCertificates> {
+    pub fn proxy_certificate(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<PeerCertificates> {
         let name = x509::user(chain?.first()?)?.name;
         let allowed = self.rules.allowed.is_empty() || self.rules.allowed.contains(&name);
         allowed.then(|| PeerCertificates::new(self.trust.clone(), chain))
     }
 
     /// Returns the user on whose behalf a trusted front proxy makes the request.
-    pub fn user(&self, shown: &PeerCertificates, headers: &HeaderMap) -> Option<User> {
-        self.rules.named(headers).filter(|_| shown.is_trusted())
+    pub fn user(&self, certificates: &PeerCertificates, headers: &HeaderMap) -> Option<User> {
+        self.rules.user_from_headers(headers).filter(|_| certificates.is_trusted())
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
             let pairs = given.iter().map(|(n, v)| (HeaderName::from_static(n), HeaderValue::from_static(v)));
             let mut headers = HeaderMap::new();
             headers.extend(pairs);
-            assert_eq!(rules.named(&headers), expected, "{given:?}");
+            assert_eq!(rules.user_from_headers(&headers), expected, "{given:?}");
         };
         check(&[("x-remote-group", "a")], None);
         let user = User {

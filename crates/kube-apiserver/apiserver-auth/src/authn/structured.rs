@@ -47,7 +47,7 @@ pub struct Structured {
 impl Configuration for Structured {
     const SUBJECT: &str = "authentication";
 
-    async fn works(&self) -> Result<(), String> {
+    async fn check_dependencies(&self) -> Result<(), String> {
         futures::future::join_all(self.issuers.iter().map(Issuer::check)).await.into_iter().collect()
     }
 }
@@ -59,7 +59,7 @@ pub struct FlagSettings {
     pub algorithms: Vec<String>,
     pub anonymous: Option<bool>,
     /// The issuers of service account tokens.
-    pub own: Vec<String>,
+    pub own_issuers: Vec<String>,
     pub egress: Egress,
 }
 
@@ -88,7 +88,8 @@ impl Structured {
             all.anonymous = given;
         }
         for (nth, given) in file.jwt.into_iter().enumerate() {
-            let issuer = Issuer::new(given, &[], &flags.own, &flags.egress).with_context(|| format!("jwt[{nth}]"))?;
+            let issuer =
+                Issuer::new(given, &[], &flags.own_issuers, &flags.egress).with_context(|| format!("jwt[{nth}]"))?;
             ensure!(
                 all.issuers.iter().all(|other| other.url != issuer.url),
                 "jwt[{nth}]: duplicate issuer URL {}",
@@ -99,9 +100,12 @@ impl Structured {
         Ok(all)
     }
 
-    pub fn of_flags(FlagSettings { oidc, algorithms, anonymous, own, egress }: &FlagSettings) -> anyhow::Result<Self> {
+    pub fn of_flags(
+        FlagSettings { oidc, algorithms, anonymous, own_issuers, egress }: &FlagSettings,
+    ) -> anyhow::Result<Self> {
         let issuer = oidc.clone().map(|given| {
-            Issuer::new(serde_json::from_value(given)?, algorithms, own, egress).context("invalid --oidc-* flags")
+            Issuer::new(serde_json::from_value(given)?, algorithms, own_issuers, egress)
+                .context("invalid --oidc-* flags")
         });
         let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };
         Ok(Self { issuers: Vec::from_iter(issuer.transpose()?), anonymous })

@@ -40,14 +40,15 @@ impl Policies {
         policies.collect::<anyhow::Result<_>>().map(Self)
     }
 
-    pub fn allows(&self, user: &User, asked: &Attributes) -> bool {
-        self.0.iter().any(|policy| policy.names(user) && policy.allows(asked))
+    pub fn allows(&self, user: &User, attrs: &Attributes) -> bool {
+        self.0.iter().any(|policy| policy.matches_user(user) && policy.allows(attrs))
     }
 
     /// Returns the user's policies in a namespace, for a rules review.
     pub fn rules(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
         let mut rules = Vec::new();
-        for policy in self.0.iter().filter(|policy| policy.names(user) && matches(&policy.namespace, namespace)) {
+        for policy in self.0.iter().filter(|policy| policy.matches_user(user) && matches(&policy.namespace, namespace))
+        {
             let verbs = if policy.readonly { READ.map(str::to_owned).into() } else { vec!["*".to_owned()] };
             let (rule, one) = (PolicyRule { verbs, ..PolicyRule::default() }, |text: &str| Some(vec![text.to_owned()]));
             if !policy.resource.is_empty() {
@@ -103,23 +104,23 @@ impl Policy {
         Ok(self)
     }
 
-    fn names(&self, user: &User) -> bool {
+    fn matches_user(&self, user: &User) -> bool {
         !(self.user.is_empty() && self.group.is_empty())
             && (self.user.is_empty() || self.user == user.name)
             && (self.group.is_empty() || user.in_group(&self.group))
     }
 
-    fn allows(&self, asked: &Attributes) -> bool {
-        if self.readonly && !READ.contains(&asked.verb.as_str()) {
+    fn allows(&self, attrs: &Attributes) -> bool {
+        if self.readonly && !READ.contains(&attrs.verb.as_str()) {
             return false;
         }
-        if asked.is_resource {
-            return matches(&self.namespace, &asked.namespace)
-                && matches(&self.resource, &asked.resource)
-                && matches(&self.api_group, &asked.group);
+        if attrs.is_resource {
+            return matches(&self.namespace, &attrs.namespace)
+                && matches(&self.resource, &attrs.resource)
+                && matches(&self.api_group, &attrs.group);
         }
         let path = &self.non_resource_path;
-        *path == asked.path || path.ends_with('*') && asked.path.starts_with(path.trim_end_matches('*'))
+        *path == attrs.path || path.ends_with('*') && attrs.path.starts_with(path.trim_end_matches('*'))
     }
 }
 
@@ -150,7 +151,7 @@ mod tests {
             (r#"{"namespace": "other"}"#.to_owned(), [false; 3]),
         ] {
             let policies = Policies::parse(&format!("# comment\n\n{line}")).expect("valid");
-            assert_eq!([&get, &delete, &path].map(|asked| policies.allows(&ann, asked)), expected, "{line}");
+            assert_eq!([&get, &delete, &path].map(|attrs| policies.allows(&ann, attrs)), expected, "{line}");
             assert!(!policies.allows(&User::anonymous(), &get), "{line}");
         }
     }

@@ -25,7 +25,7 @@ pub struct Policy {
     pub role_bindings: Vec<RoleBinding>,
 }
 
-/// Where the rules that follow belong.
+/// The role to which the following lines of the policy file add rules.
 enum Target {
     None,
     Cluster,
@@ -73,7 +73,8 @@ impl Policy {
                 Target::Cluster
             }
             ["aggregate", name, selector, aggregates @ ..] => {
-                let aggregation_rule = AggregationRule { cluster_role_selectors: Some(vec![selects(selector)]) };
+                let aggregation_rule =
+                    AggregationRule { cluster_role_selectors: Some(vec![aggregation_selector(selector)]) };
                 let role = cluster_role(name, aggregates);
                 self.cluster_roles.push(ClusterRole { aggregation_rule: Some(aggregation_rule), ..role });
                 Target::None
@@ -143,7 +144,7 @@ fn metadata(name: &str, namespace: Option<&str>) -> ObjectMeta {
     }
 }
 
-fn selects(aggregate: &str) -> LabelSelector {
+fn aggregation_selector(aggregate: &str) -> LabelSelector {
     let labels = BTreeMap::from([(format!("{API_GROUP}/{aggregate}"), "true".to_owned())]);
     LabelSelector { match_labels: Some(labels), match_expressions: None }
 }
@@ -204,7 +205,7 @@ mod tests {
     use crate::authz::rules;
 
     #[test]
-    fn the_built_in_policy_is_whole() {
+    fn the_built_in_policy_is_complete() {
         let policy = policy(Features::DEFAULT);
         let find = |name: &str| policy.cluster_roles.iter().find(|r| r.metadata.name.as_deref() == Some(name));
         for name in ["cluster-admin", "admin", "edit", "view", "system:node", "system:controller:job-controller"] {
@@ -221,9 +222,9 @@ mod tests {
 
     fn holders(verb: &str, group: &str, resource: &str) -> Vec<String> {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-        let asked =
+        let attrs =
             Attributes { subresource: subresource.into(), ..Attributes::resource(verb, group, resource, "", "") };
-        let holds = |role: &ClusterRole| role.rules.iter().flatten().any(|rule| rules::allows(rule, &asked));
+        let holds = |role: &ClusterRole| role.rules.iter().flatten().any(|rule| rules::allows(rule, &attrs));
         policy(Features::DEFAULT)
             .cluster_roles
             .into_iter()
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_in_words() {
+    fn rules_parse_from_the_policy_file() {
         let rule = rule(&["R", "core,apps", "pods,pods/log", "a"]);
         assert_eq!(rule.verbs, ["get", "list", "watch"]);
         assert_eq!(rule.api_groups, Some(vec![String::new(), "apps".to_owned()]));

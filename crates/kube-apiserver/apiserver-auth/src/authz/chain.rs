@@ -20,7 +20,7 @@ use super::webhook::{self, Webhook};
 
 const MODES: [&str; 6] = ["Node", "RBAC", "Webhook", "ABAC", "AlwaysAllow", "AlwaysDeny"];
 
-pub enum Link {
+pub enum AuthorizerType {
     Node,
     Rbac,
     Webhook(Box<Webhook>),
@@ -31,7 +31,7 @@ pub enum Link {
 
 /// An authorizer with its name and metrics.
 pub struct Entry {
-    pub link: Link,
+    pub authorizer: AuthorizerType,
     pub name: String,
     pub allowed: Counter,
     pub denied: Counter,
@@ -43,11 +43,11 @@ pub struct Chain(pub Vec<Entry>);
 
 impl Chain {
     pub fn has_rbac(&self) -> bool {
-        self.0.iter().any(|entry| matches!(entry.link, Link::Rbac))
+        self.0.iter().any(|entry| matches!(entry.authorizer, AuthorizerType::Rbac))
     }
 
     pub fn allows_all(&self) -> bool {
-        self.0.iter().any(|entry| matches!(entry.link, Link::AlwaysAllow))
+        self.0.iter().any(|entry| matches!(entry.authorizer, AuthorizerType::AlwaysAllow))
     }
 }
 
@@ -117,7 +117,7 @@ impl Flags {
     }
 
     /// Needs a runtime.
-    pub(super) fn links(
+    pub(super) fn configured(
         &self,
         metrics: &daemon::metrics::Metrics,
         dialer: Dialer,
@@ -169,17 +169,19 @@ impl Builder {
     }
 
     fn entry(&self, mode: &str, name: String, webhook: Option<Webhook>) -> anyhow::Result<Entry> {
-        let link = match (mode, webhook) {
-            ("Node", None) => Link::Node,
-            ("RBAC", None) => Link::Rbac,
-            ("ABAC", None) => Link::Abac(self.policies.clone().context("ABAC requires --authorization-policy-file")?),
-            ("AlwaysAllow", None) => Link::AlwaysAllow,
-            ("AlwaysDeny", None) => Link::AlwaysDeny,
-            ("Webhook", Some(webhook)) => Link::Webhook(Box::new(webhook)),
+        let authorizer = match (mode, webhook) {
+            ("Node", None) => AuthorizerType::Node,
+            ("RBAC", None) => AuthorizerType::Rbac,
+            ("ABAC", None) => {
+                AuthorizerType::Abac(self.policies.clone().context("ABAC requires --authorization-policy-file")?)
+            }
+            ("AlwaysAllow", None) => AuthorizerType::AlwaysAllow,
+            ("AlwaysDeny", None) => AuthorizerType::AlwaysDeny,
+            ("Webhook", Some(webhook)) => AuthorizerType::Webhook(Box::new(webhook)),
             _ => bail!("authorizer {name}: type must be one of {MODES:?}, and webhook must be set for Webhook only"),
         };
         let [allowed, denied] = ["allowed", "denied"].map(|decision| self.metrics.decisions(decision, &name, mode));
-        Ok(Entry { link, name, allowed, denied, metrics: self.metrics.clone() })
+        Ok(Entry { authorizer, name, allowed, denied, metrics: self.metrics.clone() })
     }
 }
 

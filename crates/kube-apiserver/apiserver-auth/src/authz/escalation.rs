@@ -16,12 +16,12 @@ use super::{Authorizer, rules};
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// Limits on the single permissions that are compared, and on the missing ones that an error lists.
 const MAX_COMPARED: usize = 100_000;
-const MAX_NAMED: usize = 1_000;
+const MAX_REPORTED: usize = 1_000;
 /// The limit on one string of a rule, because each single permission has its own copy.
-const MAX_WORD: usize = 1_024;
+const MAX_STRING_BYTES: usize = 1_024;
 /// The limit on comparisons. Each permission may be compared with every string in the user's rules, and users can grant
 /// themselves many.
-const MAX_PAIRS: usize = 1_000_000_000;
+const MAX_COMPARISONS: usize = 1_000_000_000;
 
 pub fn check(
     authorizer: &Authorizer,
@@ -31,7 +31,7 @@ pub fn check(
     object: &Value,
 ) -> Result<(), ApiError> {
     let user = writer.user;
-    if kind.row.group != GROUP || user.in_group(MASTERS) || old.is_some_and(|old| unchanged(old, object)) {
+    if kind.row.group != GROUP || user.in_group(MASTERS) || old.is_some_and(|old| grants_unchanged(old, object)) {
         return Ok(());
     }
     let namespace = meta::namespace(object);
@@ -39,8 +39,8 @@ pub fn check(
     let wanted = match resource {
         "roles" | "clusterroles" => {
             let name = writer.request.map_or("", |request| &request.info.name);
-            let asked = Attributes::resource("escalate", GROUP, resource, namespace, name);
-            if authorizer.decide(user, &asked).allowed {
+            let attrs = Attributes::resource("escalate", GROUP, resource, namespace, name);
+            if authorizer.decide(user, &attrs).allowed {
                 return Ok(());
             }
             let aggregates = |role: &Value| role["aggregationRule"]["clusterRoleSelectors"].get(0).is_some();
@@ -61,27 +61,27 @@ pub fn check(
             authorizer.role(kind, namespace, name).ok_or_else(|| ApiError::not_found(gr, name))?.to_vec()
         }
     };
-    held(user, &authorizer.rules_for(user, namespace), &wanted)
+    check_covered(user, &authorizer.rules_for(user, namespace), &wanted)
         .map_err(|why| ApiError::forbidden(kind.row.group_resource(), meta::name(object), &why))
 }
 
-fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
+fn check_covered(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
     let atoms = wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add);
     if atoms > MAX_COMPARED {
         return Err(format!("granting more than {MAX_COMPARED} permissions requires the verb escalate or bind"));
     }
-    if wanted.iter().flat_map(rules::all_words).any(|word| word.len() > MAX_WORD) {
+    if wanted.iter().flat_map(rules::all_strings).any(|word| word.len() > MAX_STRING_BYTES) {
         return Err(format!(
-            "granting rules with names longer than {MAX_WORD} bytes requires the verb escalate or bind"
+            "granting rules with names longer than {MAX_STRING_BYTES} bytes requires the verb escalate or bind"
         ));
     }
-    if atoms.saturating_mul(owned.iter().flat_map(rules::all_words).count()) > MAX_PAIRS {
+    if atoms.saturating_mul(owned.iter().flat_map(rules::all_strings).count()) > MAX_COMPARISONS {
         return Err(
             "too many permissions to compare with the user's own: granting them requires the verb escalate or bind"
                 .to_owned(),
         );
     }
-    let missing = run_blocking(|| missing(owned, wanted));
+    let missing = run_blocking(|| uncovered_rules(owned, wanted));
     if missing.is_empty() {
         return Ok(());
     }
@@ -96,12 +96,12 @@ fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), 
 /// Returns whether the user has all permissions. An aggregation rule needs that, because it can select any present or
 /// future role.
 fn has_all_permissions(authorizer: &Authorizer, user: &User) -> bool {
-    missing(&authorizer.rules_for(user, ""), &rules::everything()).is_empty()
+    uncovered_rules(&authorizer.rules_for(user, ""), &rules::everything()).is_empty()
 }
 
 /// Returns whether an update changes nothing that grants permissions. Owners and finalizers do not. Labels do, through
 /// aggregation, and an annotation can turn off reconciliation.
-fn unchanged(old: &Value, new: &Value) -> bool {
+fn grants_unchanged(old: &Value, new: &Value) -> bool {
     ["rules", "aggregationRule", "roleRef", "subjects"].iter().all(|field| old[field] == new[field])
         && meta::labels(old) == meta::labels(new)
         && meta::annotations(old) == meta::annotations(new)
@@ -113,9 +113,9 @@ fn rules_of(role: &Value) -> Vec<PolicyRule> {
 }
 
 /// Formats the `wanted` rules that are not covered, merging those with the same target.
-fn missing(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<String> {
+fn uncovered_rules(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<String> {
     let uncovered: Vec<PolicyRule> =
-        wanted.iter().flat_map(rules::atoms).filter(|atom| !rules::covers(owned, atom)).take(MAX_NAMED).collect();
+        wanted.iter().flat_map(rules::atoms).filter(|atom| !rules::covers(owned, atom)).take(MAX_REPORTED).collect();
     let mut joined: Vec<PolicyRule> = Vec::new();
     for atom in uncovered {
         let same = |r: &&mut PolicyRule| {
@@ -127,13 +127,13 @@ fn missing(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<String> {
             None => joined.push(atom),
         }
     }
-    let mut words: Vec<String> = joined.iter().map(words).collect();
+    let mut words: Vec<String> = joined.iter().map(format_rule).collect();
     words.sort();
     words
 }
 
 /// `{APIGroups:[""], Resources:["pods"], Verbs:["get"]}`
-fn words(rule: &PolicyRule) -> String {
+fn format_rule(rule: &PolicyRule) -> String {
     let list = |items: &[String]| items.iter().map(|i| format!("{i:?}")).collect::<Vec<_>>().join(" ");
     let lists = [
         ("NonResourceURLs", rule.non_resource_urls.as_deref().unwrap_or_default()),
@@ -157,21 +157,26 @@ mod tests {
     fn two_huge_roles_are_not_compared() {
         let names = vec!["a"; 40_000];
         let role = rules_of(&json!({"rules": [{"verbs": names, "apiGroups": [""], "resources": ["pods"]}]}));
-        assert!(held(&User::anonymous(), &role, &role).expect_err("too many").contains("permissions to compare"));
+        assert!(
+            check_covered(&User::anonymous(), &role, &role).expect_err("too many").contains("permissions to compare")
+        );
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn missing_permissions_are_listed() {
         let rules = |v: Value| rules_of(&json!({"rules": v}));
         let owned = rules(json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]));
         let wanted = rules(json!([{"verbs": ["get", "list", "watch"], "apiGroups": [""], "resources": ["pods"]}]));
-        assert_eq!(missing(&owned, &wanted), [r#"{APIGroups:[""], Resources:["pods"], Verbs:["list" "watch"]}"#]);
-        assert!(missing(&wanted, &owned).is_empty());
-        for (count, lines) in [(20, MAX_NAMED + 1), (1000, 1)] {
+        assert_eq!(
+            uncovered_rules(&owned, &wanted),
+            [r#"{APIGroups:[""], Resources:["pods"], Verbs:["list" "watch"]}"#]
+        );
+        assert!(uncovered_rules(&wanted, &owned).is_empty());
+        for (count, lines) in [(20, MAX_REPORTED + 1), (1000, 1)] {
             let names: Vec<String> = (0..count).map(|n| n.to_string()).collect();
             let many =
                 rules(json!([{"verbs": ["get"], "apiGroups": names, "resources": names, "resourceNames": names}]));
-            assert_eq!(held(&User::anonymous(), &owned, &many).expect_err("not held").lines().count(), lines);
+            assert_eq!(check_covered(&User::anonymous(), &owned, &many).expect_err("not held").lines().count(), lines);
         }
     }
 }

@@ -43,7 +43,7 @@ struct Binding {
     role_ref: RoleRef,
 }
 
-/// What a binding gives to its subjects.
+/// A binding, as the index lists it under each of its subjects.
 #[derive(Debug)]
 pub struct Grant {
     binding: Binding,
@@ -59,12 +59,12 @@ impl Grant {
             namespace => ("RoleBinding", format!("{}/{namespace}", self.name)),
         };
         let role = &self.binding.role_ref;
-        let to = self.binding.subjects.iter().flatten().find_map(|subject| self.naming(subject, user));
+        let to = self.binding.subjects.iter().flatten().find_map(|subject| self.describe_subject(subject, user));
         format!("{kind} {name:?} of {} {:?} to {}", role.kind, role.name, to.unwrap_or_default())
     }
 
     /// Formats the subject, if it matches the user.
-    fn naming(&self, subject: &Subject, user: &User) -> Option<String> {
+    fn describe_subject(&self, subject: &Subject, user: &User) -> Option<String> {
         let Subject { kind, name, .. } = subject;
         if kind == "ServiceAccount" {
             let namespace = self.namespace_of(subject);
@@ -108,20 +108,23 @@ impl Index {
             (Self { versions, ..self.clone() }, self.versions);
         if [cluster_roles, cluster_bindings] != [versions[1], versions[3]] {
             next.cluster =
-                self.cluster.renewed(&sources.cluster_roles.all(), &sources.cluster_role_bindings.all()).into();
+                self.cluster.rebuilt(&sources.cluster_roles.all(), &sources.cluster_role_bindings.all()).into();
         }
-        for namespace in self.touched(&sources.roles, roles).union(&self.touched(&sources.role_bindings, bindings)) {
+        for namespace in self
+            .changed_namespaces(&sources.roles, roles)
+            .union(&self.changed_namespaces(&sources.role_bindings, bindings))
+        {
             let [roles, bindings] = [&sources.roles, &sources.role_bindings].map(|cache| cache.in_namespace(namespace));
             let old = next.namespaced.remove(namespace).unwrap_or_default();
             if !(namespace.is_empty() || roles.is_empty() && bindings.is_empty()) {
-                next.namespaced.insert(namespace.clone(), old.renewed(&roles, &bindings).into());
+                next.namespaced.insert(namespace.clone(), old.rebuilt(&roles, &bindings).into());
             }
         }
         next
     }
 
     /// The namespaces in which something may have changed since a revision.
-    fn touched(&self, cache: &Cache, since: u64) -> BTreeSet<Arc<str>> {
+    fn changed_namespaces(&self, cache: &Cache, since: u64) -> BTreeSet<Arc<str>> {
         let namespaces = |entries: Vec<Arc<Entry>>| entries.into_iter().map(|entry| entry.namespace().into());
         match cache.changed_since(since) {
             Some(changed) => namespaces(changed).collect(),
@@ -150,7 +153,7 @@ impl Index {
 }
 
 impl Scope {
-    fn renewed(&self, roles: &[Arc<Entry>], bindings: &[Arc<Entry>]) -> Self {
+    fn rebuilt(&self, roles: &[Arc<Entry>], bindings: &[Arc<Entry>]) -> Self {
         let grant =
             |entry: &Entry, binding| Grant { binding, name: entry.name().into(), namespace: entry.namespace().into() };
         let (mut next, bindings) = (Self::default(), decode(bindings, &self.bindings, grant));

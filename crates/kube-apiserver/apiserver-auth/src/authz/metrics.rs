@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apiserver_model::metrics::{Counters, Histograms, histograms, plain};
+use apiserver_model::metrics::{Counters, Histograms, family, histograms};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
@@ -21,13 +21,13 @@ impl ChainMetrics {
     pub fn register(r: &mut Registry) -> Self {
         let name = |end| format!("apiserver_authorization_{end}");
         let (by_result, by_type) = (["name", "result"], ["name", "type"]);
-        let mut counters = |end, help, labels| plain(r, &name(end), help, labels);
+        let mut counters = |end, help, labels| family(r, &name(end), help, labels);
         Self {
             calls: counters("webhook_evaluations", "Number of calls to authorization webhooks", by_result),
             failed_open: counters("webhook_evaluations_fail_open", "Failed calls treated as no opinion", by_result),
             exclusions: counters("match_condition_exclusions", "Requests that matchConditions excluded", by_type),
             condition_errors: counters("match_condition_evaluation_errors", "Errors in matchConditions", by_type),
-            decisions: plain(r, &name("decisions"), "Final decisions, by authorizer", ["decision", "name", "type"]),
+            decisions: family(r, &name("decisions"), "Final decisions, by authorizer", ["decision", "name", "type"]),
             durations: histograms(r, &name("webhook_duration_seconds"), "Webhook call latency", by_result, BUCKETS),
         }
     }

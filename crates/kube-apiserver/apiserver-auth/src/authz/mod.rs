@@ -27,7 +27,7 @@ use k8s_openapi::api::rbac::v1::PolicyRule;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use self::chain::{Chain, Entry, Link};
+use self::chain::{AuthorizerType, Chain, Entry};
 use self::index::{Index, Sources};
 use self::node::Nodes;
 
@@ -47,7 +47,7 @@ pub struct Authorizer {
     index: ArcSwap<Index>,
     rebuilding: Mutex<()>,
     nodes: Arc<Nodes>,
-    links: Reloadable<Chain>,
+    configured: Reloadable<Chain>,
 }
 
 impl Authorizer {
@@ -58,23 +58,23 @@ impl Authorizer {
         metrics: &daemon::metrics::Metrics,
         dialer: Dialer,
     ) -> anyhow::Result<Self> {
-        const LACKS: &str = "internal error: kinds required for authorization are not registered";
-        let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(LACKS) };
+        const MISSING_KINDS: &str = "internal error: kinds required for authorization are not registered";
+        let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(MISSING_KINDS) };
         let sources = Sources {
             roles: cache("roles")?,
             cluster_roles: cache("clusterroles")?,
             role_bindings: cache("rolebindings")?,
             cluster_role_bindings: cache("clusterrolebindings")?,
         };
-        let nodes = Arc::new(Nodes::new(caches).context(LACKS)?);
-        let links = flags.links(metrics, dialer)?;
-        if links.get().allows_all() {
+        let nodes = Arc::new(Nodes::new(caches).context(MISSING_KINDS)?);
+        let configured = flags.configured(metrics, dialer)?;
+        if configured.get().allows_all() {
             tracing::warn!(
                 "the AlwaysAllow authorizer gives every authenticated user, ServiceAccount and node full access to the \
                  cluster; anonymous authentication is disabled"
             );
         }
-        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links })
+        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, configured })
     }
 
     /// Returns the RBAC index, rebuilding it first if any RBAC object has changed.
@@ -95,43 +95,43 @@ impl Authorizer {
         rebuilt
     }
 
-    pub async fn ask(&self, user: &User, asked: &Attributes) -> Decision {
-        decide(&self.links.get().0, &self.current(), &self.nodes, user, asked).await
+    pub async fn decide_async(&self, user: &User, attrs: &Attributes) -> Decision {
+        decide(&self.configured.get().0, &self.current(), &self.nodes, user, attrs).await
     }
 
     /// Decides synchronously, for the rare checks within a write. It blocks this thread while a webhook is called.
-    pub fn decide(&self, user: &User, asked: &Attributes) -> Decision {
-        wait(self.ask(user, asked))
+    pub fn decide(&self, user: &User, attrs: &Attributes) -> Decision {
+        block_on_decision(self.decide_async(user, attrs))
     }
 
     /// Returns a function that decides later or on another thread, by the roles as they are now.
     pub fn decider(&self) -> impl Fn(&User, &Attributes) -> Decision + Send + Sync + use<> {
-        let (links, index, nodes) = (self.links.get(), self.current(), self.nodes.clone());
-        move |user, asked| wait(decide(&links.0, &index, &nodes, user, asked))
+        let (configured, index, nodes) = (self.configured.get(), self.current(), self.nodes.clone());
+        move |user, attrs| block_on_decision(decide(&configured.0, &index, &nodes, user, attrs))
     }
 
-    pub fn authorize(&self, user: &User, asked: &Attributes) -> Result<(), ApiError> {
-        self.decide(user, asked).enforce(user, asked)
+    pub fn authorize(&self, user: &User, attrs: &Attributes) -> Result<(), ApiError> {
+        self.decide(user, attrs).enforce(user, attrs)
     }
 
     pub fn has_webhook(&self) -> bool {
-        self.links.get().0.iter().any(|entry| matches!(entry.link, Link::Webhook(_)))
+        self.configured.get().0.iter().any(|entry| matches!(entry.authorizer, AuthorizerType::Webhook(_)))
     }
 
     /// Returns whether the AlwaysAllow authorizer is configured.
     pub fn allows_all(&self) -> bool {
-        self.links.get().allows_all()
+        self.configured.get().allows_all()
     }
 
     /// Returns the rules of the configured authorizers. Unlike [`Self::rules_for`], it omits RBAC if that is not one.
     pub fn effective_rules(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
-        let rules = |entry: &Entry| match &entry.link {
-            Link::Rbac => self.rules_for(user, namespace),
-            Link::Abac(policies) => policies.rules(user, namespace),
-            Link::AlwaysAllow => rules::everything().into(),
-            Link::Node | Link::Webhook(_) | Link::AlwaysDeny => Vec::new(),
+        let rules = |entry: &Entry| match &entry.authorizer {
+            AuthorizerType::Rbac => self.rules_for(user, namespace),
+            AuthorizerType::Abac(policies) => policies.rules(user, namespace),
+            AuthorizerType::AlwaysAllow => rules::everything().into(),
+            AuthorizerType::Node | AuthorizerType::Webhook(_) | AuthorizerType::AlwaysDeny => Vec::new(),
         };
-        self.links.get().0.iter().flat_map(rules).collect()
+        self.configured.get().0.iter().flat_map(rules).collect()
     }
 
     /// Every rule that holds for a user in a namespace (and cluster-wide).
@@ -142,8 +142,8 @@ impl Authorizer {
 
     /// Describes the roles that are bound to the user but do not exist.
     pub fn missing_roles(&self, user: &User, namespace: &str) -> Option<String> {
-        let index = self.links.get().has_rbac().then(|| self.current())?;
-        listed(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
+        let index = self.configured.get().has_rbac().then(|| self.current())?;
+        join_errors(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
     }
 
     /// The rules of a role, as a binding would grant them.
@@ -152,25 +152,27 @@ impl Authorizer {
     }
 }
 
-async fn decide(links: &[Entry], index: &Index, nodes: &Nodes, user: &User, asked: &Attributes) -> Decision {
+async fn decide(configured: &[Entry], index: &Index, nodes: &Nodes, user: &User, attrs: &Attributes) -> Decision {
     if user.in_group(MASTERS) {
         return Decision::of(true, String::new());
     }
     let mut reasons = Vec::new();
-    for entry in links {
-        let decision = match (&entry.link, user.node_name()) {
-            (Link::Node, Some(node)) => {
-                let refusal = nodes.decide(node, asked).err();
-                Decision::of(refusal.is_none(), refusal.unwrap_or_default())
+    for entry in configured {
+        let decision = match (&entry.authorizer, user.node_name()) {
+            (AuthorizerType::Node, Some(node)) => {
+                let error = nodes.decide(node, attrs).err();
+                Decision::of(error.is_none(), error.unwrap_or_default())
             }
-            (Link::Node, None) => continue,
-            (Link::Rbac, _) => by_roles(index, user, asked),
-            (Link::Webhook(webhook), _) => Box::pin(webhook.decide(user, asked, &entry.name, &entry.metrics)).await,
-            (Link::Abac(policies), _) if policies.allows(user, asked) => Decision::of(true, String::new()),
-            (Link::Abac(_), _) => Decision::of(false, "No policy matched.".to_owned()),
+            (AuthorizerType::Node, None) => continue,
+            (AuthorizerType::Rbac, _) => decide_by_rbac(index, user, attrs),
+            (AuthorizerType::Webhook(webhook), _) => {
+                Box::pin(webhook.decide(user, attrs, &entry.name, &entry.metrics)).await
+            }
+            (AuthorizerType::Abac(policies), _) if policies.allows(user, attrs) => Decision::of(true, String::new()),
+            (AuthorizerType::Abac(_), _) => Decision::of(false, "No policy matched.".to_owned()),
             // An expired certificate must not give more than RBAC grants for its renewal.
-            (Link::AlwaysAllow, _) => Decision::of(!user.in_group(EXPIRED_NODES), String::new()),
-            (Link::AlwaysDeny, _) => Decision::of(false, "Everything is forbidden.".to_owned()),
+            (AuthorizerType::AlwaysAllow, _) => Decision::of(!user.in_group(EXPIRED_NODES), String::new()),
+            (AuthorizerType::AlwaysDeny, _) => Decision::of(false, "Everything is forbidden.".to_owned()),
         };
         if decision.allowed || decision.denied {
             let counter = if decision.allowed { &entry.allowed } else { &entry.denied };
@@ -183,7 +185,7 @@ async fn decide(links: &[Entry], index: &Index, nodes: &Nodes, user: &User, aske
 }
 
 /// Blocks on a decision. It is ready at once if there is no webhook, or if its response is cached.
-fn wait(decision: impl Future<Output = Decision>) -> Decision {
+fn block_on_decision(decision: impl Future<Output = Decision>) -> Decision {
     /// Each waiter blocks a thread, and some threads must remain to receive the responses.
     static WAITING: Semaphore = Semaphore::const_new(64);
     let mut decision = std::pin::pin!(decision);
@@ -194,21 +196,21 @@ fn wait(decision: impl Future<Output = Decision>) -> Decision {
     }
 }
 
-fn by_roles(index: &Index, user: &User, asked: &Attributes) -> Decision {
+fn decide_by_rbac(index: &Index, user: &User, attrs: &Attributes) -> Decision {
     let mut missing = Vec::new();
-    for grant in index.grants(user, &asked.namespace) {
+    for grant in index.grants(user, &attrs.namespace) {
         match index.rules(grant) {
-            Some(rules) if rules.iter().any(|rule| rules::allows(rule, asked)) => {
+            Some(rules) if rules.iter().any(|rule| rules::allows(rule, attrs)) => {
                 return Decision::of(true, format!("RBAC: allowed by {}", grant.reason(user)));
             }
             Some(_) => {}
             None => missing.push(grant.missing()),
         }
     }
-    Decision::of(false, listed(missing).map(|all| format!("RBAC: {all}")).unwrap_or_default())
+    Decision::of(false, join_errors(missing).map(|all| format!("RBAC: {all}")).unwrap_or_default())
 }
 
-fn listed(mut errors: Vec<String>) -> Option<String> {
+fn join_errors(mut errors: Vec<String>) -> Option<String> {
     errors.sort();
     errors.dedup();
     if errors.len() > 1 { Some(format!("[{}]", errors.join(", "))) } else { errors.pop() }

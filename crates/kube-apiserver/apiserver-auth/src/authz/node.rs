@@ -59,72 +59,72 @@ impl Nodes {
     }
 
     /// Returns upstream's reason if the node is not allowed. RBAC may still allow the request.
-    pub fn decide(&self, node: &str, asked: &Attributes) -> Result<(), String> {
-        let verb = &*asked.verb;
+    pub fn decide(&self, node: &str, attrs: &Attributes) -> Result<(), String> {
+        let verb = &*attrs.verb;
         let reads = matches!(verb, "get" | "list" | "watch");
-        match (&*asked.group, &*asked.resource, &*asked.subresource) {
-            _ if !asked.is_resource => {}
+        match (&*attrs.group, &*attrs.resource, &*attrs.subresource) {
+            _ if !attrs.is_resource => {}
             ("", "secrets" | "configmaps", sub) => {
-                demand(reads, "can only read resources of this type")?;
-                demand(sub.is_empty(), "cannot read subresource")?;
-                demand(!asked.namespace.is_empty(), "can only read namespaced object of this type")?;
-                return self.related(node, asked);
+                require(reads, "can only read resources of this type")?;
+                require(sub.is_empty(), "cannot read subresource")?;
+                require(!attrs.namespace.is_empty(), "can only read namespaced object of this type")?;
+                return self.authorize_related(node, attrs);
             }
             ("", "persistentvolumeclaims", "status") => {
-                demand(matches!(verb, "update" | "patch"), "can only get/update/patch this type")?;
-                return self.related(node, asked);
+                require(matches!(verb, "update" | "patch"), "can only get/update/patch this type")?;
+                return self.authorize_related(node, attrs);
             }
             ("", "persistentvolumeclaims" | "persistentvolumes", sub)
             | ("resource.k8s.io", "resourceclaims", sub)
             | ("storage.k8s.io", "volumeattachments", sub) => {
-                demand(verb == "get", "can only get individual resources of this type")?;
-                demand(sub.is_empty(), "cannot get subresource")?;
-                return self.related(node, asked);
+                require(verb == "get", "can only get individual resources of this type")?;
+                require(sub.is_empty(), "cannot get subresource")?;
+                return self.authorize_related(node, attrs);
             }
-            ("", "serviceaccounts", "") if verb == "get" => return self.related(node, asked),
+            ("", "serviceaccounts", "") if verb == "get" => return self.authorize_related(node, attrs),
             ("", "serviceaccounts", sub) => {
-                let one = verb == "create" && !asked.name.is_empty();
-                demand(one, "can only create tokens for individual service accounts")?;
-                demand(sub == "token", "can only create token subresource of serviceaccount")?;
-                return self.related(node, asked);
+                let one = verb == "create" && !attrs.name.is_empty();
+                require(one, "can only create tokens for individual service accounts")?;
+                require(sub == "token", "can only create token subresource of serviceaccount")?;
+                return self.authorize_related(node, attrs);
             }
             ("coordination.k8s.io", "leases", _) => {
-                demand(writes_one(verb), "can only get, create, update, patch, or delete a node lease")?;
-                demand(
-                    asked.namespace == LEASES,
+                require(is_single_object_write(verb), "can only get, create, update, patch, or delete a node lease")?;
+                require(
+                    attrs.namespace == LEASES,
                     &format!("can only access leases in the {LEASES:?} system namespace"),
                 )?;
-                let own = verb == "create" || asked.name == node;
-                return demand(own, "can only access node lease with the same name as the requesting node");
+                let own = verb == "create" || attrs.name == node;
+                return require(own, "can only access node lease with the same name as the requesting node");
             }
             ("storage.k8s.io", "csinodes", sub) => {
-                demand(writes_one(verb), "can only get, create, update, patch, or delete a CSINode")?;
-                demand(sub.is_empty(), "cannot authorize CSINode subresources")?;
-                let own = verb == "create" || asked.name == node;
-                return demand(own, "can only access CSINode with the same name as the requesting node");
+                require(is_single_object_write(verb), "can only get, create, update, patch, or delete a CSINode")?;
+                require(sub.is_empty(), "cannot authorize CSINode subresources")?;
+                let own = verb == "create" || attrs.name == node;
+                return require(own, "can only access CSINode with the same name as the requesting node");
             }
             ("resource.k8s.io", "resourceslices", sub) => {
-                demand(sub.is_empty(), "cannot authorize ResourceSlice subresources")?;
-                return self.slices(node, asked);
+                require(sub.is_empty(), "cannot authorize ResourceSlice subresources")?;
+                return self.authorize_slices(node, attrs);
             }
             ("certificates.k8s.io", "podcertificaterequests", sub) => {
-                demand(self.certificate_requests.is_some(), "")?;
-                demand(sub.is_empty(), "nodes may not access the status subresource of PodCertificateRequests")?;
-                return self.of_certificate_requests(node, asked);
+                require(self.certificate_requests.is_some(), "")?;
+                require(sub.is_empty(), "nodes may not access the status subresource of PodCertificateRequests")?;
+                return self.authorize_certificate_requests(node, attrs);
             }
-            ("", "nodes", sub) => return of_node(node, asked, sub),
-            ("", "pods", sub) => return self.of_pods(node, asked, sub),
+            ("", "nodes", sub) => return authorize_node(node, attrs, sub),
+            ("", "pods", sub) => return self.authorize_pods(node, attrs, sub),
             _ => {}
         }
-        demand(self.rules.iter().any(|rule| rules::allows(rule, asked)), "")
+        require(self.rules.iter().any(|rule| rules::allows(rule, attrs)), "")
     }
 
-    fn slices(&self, node: &str, asked: &Attributes) -> Result<(), String> {
-        match &*asked.verb {
+    fn authorize_slices(&self, node: &str, attrs: &Attributes) -> Result<(), String> {
+        match &*attrs.verb {
             "create" => Ok(()),
-            "get" | "update" | "patch" | "delete" => self.related(node, asked),
-            "watch" | "list" | "deletecollection" => demand(
-                asked.selects("spec.nodeName", node),
+            "get" | "update" | "patch" | "delete" => self.authorize_related(node, attrs),
+            "watch" | "list" | "deletecollection" => require(
+                attrs.requires_field("spec.nodeName", node),
                 "can only list/watch/deletecollection resourceslices with nodeName field selector",
             ),
             _ => Err(
@@ -135,41 +135,41 @@ impl Nodes {
         }
     }
 
-    fn of_certificate_requests(&self, node: &str, asked: &Attributes) -> Result<(), String> {
-        match &*asked.verb {
+    fn authorize_certificate_requests(&self, node: &str, attrs: &Attributes) -> Result<(), String> {
+        match &*attrs.verb {
             "create" => Ok(()),
-            "get" => self.related(node, asked),
-            "list" | "watch" => demand(
-                asked.selects("spec.nodeName", node),
+            "get" => self.authorize_related(node, attrs),
+            "list" | "watch" => require(
+                attrs.requires_field("spec.nodeName", node),
                 "can only list/watch podcertificaterequests with nodeName field selector",
             ),
             verb => Err(format!("nodes may not {verb} podcertificaterequests")),
         }
     }
 
-    fn of_pods(&self, node: &str, asked: &Attributes, subresource: &str) -> Result<(), String> {
-        match (subresource, &*asked.verb) {
-            ("", "get") => self.related(node, asked),
-            ("", "list" | "watch") if asked.selects("spec.nodeName", node) => Ok(()),
-            ("", "list" | "watch") if !asked.name.is_empty() => self.related(node, asked),
+    fn authorize_pods(&self, node: &str, attrs: &Attributes, subresource: &str) -> Result<(), String> {
+        match (subresource, &*attrs.verb) {
+            ("", "get") => self.authorize_related(node, attrs),
+            ("", "list" | "watch") if attrs.requires_field("spec.nodeName", node) => Ok(()),
+            ("", "list" | "watch") if !attrs.name.is_empty() => self.authorize_related(node, attrs),
             ("", "list" | "watch") => Err("can only list/watch pods with spec.nodeName field selector".to_owned()),
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
             _ => Err(String::new()),
         }
     }
 
-    fn related(&self, node: &str, asked: &Attributes) -> Result<(), String> {
-        demand(!asked.name.is_empty(), "No Object name found")?;
-        let (namespace, name) = (&*asked.namespace, &*asked.name);
+    fn authorize_related(&self, node: &str, attrs: &Attributes) -> Result<(), String> {
+        require(!attrs.name.is_empty(), "No Object name found")?;
+        let (namespace, name) = (&*attrs.namespace, &*attrs.name);
         let on_node = |cache: &Cache| cache.get(name).is_some_and(|entry| entry.value()["spec"]["nodeName"] == node);
-        let found = match &*asked.resource {
+        let found = match &*attrs.resource {
             "pods" => self.pods.get(&format!("{namespace}/{name}")).is_some_and(|pod| self.runs_on(&pod, node)),
             // A missing PV must be denied: on a 404, kubelets up to release 25aef262 delete the volume's directory.
             "persistentvolumes" => self
                 .volumes
                 .get(name)
                 .map(|volume| volume.value())
-                .is_some_and(|volume| is_made_by(node, &volume) || self.is_mounted(node, &volume)),
+                .is_some_and(|volume| is_provisioned_by(node, &volume) || self.is_mounted(node, &volume)),
             "volumeattachments" => on_node(&self.attachments),
             "resourceslices" => on_node(&self.slices),
             "podcertificaterequests" => (self.certificate_requests.as_ref())
@@ -178,7 +178,7 @@ impl Nodes {
             "secrets" => self.is_used(node, namespace, "secrets", name) || self.is_volume_secret(node, namespace, name),
             resource => self.is_used(node, namespace, resource, name),
         };
-        demand(found, &format!("no relationship found between node '{node}' and this object"))
+        require(found, &format!("no relationship found between node '{node}' and this object"))
     }
 
     fn runs_on(&self, pod: &Entry, node: &str) -> bool {
@@ -212,33 +212,33 @@ impl Nodes {
             return false;
         }
         let volumes = self.volumes_by_claim.lock().candidates(&self.volumes, &claims);
-        volumes.iter().filter(|volume| volume.mentions(name)).map(|volume| volume.value()).any(|volume| {
+        volumes.iter().filter(|volume| volume.body_contains(name)).map(|volume| volume.value()).any(|volume| {
             let mut secrets = volume_secrets(&volume["spec"], text(&volume["spec"]["claimRef"]["namespace"]));
             secrets.any(|secret| secret.0 == namespace && secret.1 == name) && self.is_mounted(node, &volume)
         })
     }
 }
 
-fn is_made_by(node: &str, volume: &Value) -> bool {
+fn is_provisioned_by(node: &str, volume: &Value) -> bool {
     let provisioner = api::meta::annotation(volume, "pv.kubernetes.io/provisioned-by");
     matches!(provisioner, Some("coxswain.io/local" | "coxswain.io/local-limited"))
         && volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0] == node
 }
 
-fn writes_one(verb: &str) -> bool {
+fn is_single_object_write(verb: &str) -> bool {
     matches!(verb, "get" | "create" | "update" | "patch" | "delete")
 }
 
-fn demand(holds: bool, why: &str) -> Result<(), String> {
+fn require(holds: bool, why: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(why.to_owned()) }
 }
 
-fn of_node(node: &str, asked: &Attributes, subresource: &str) -> Result<(), String> {
-    match (subresource, &*asked.verb) {
+fn authorize_node(node: &str, attrs: &Attributes, subresource: &str) -> Result<(), String> {
+    match (subresource, &*attrs.verb) {
         ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Ok(()),
-        ("", "get" | "list" | "watch") => match &*asked.name {
+        ("", "get" | "list" | "watch") => match &*attrs.name {
             "" => Err(format!("node '{node}' cannot read all nodes, only its own Node object")),
-            name => demand(name == node, &format!("node '{node}' cannot read '{name}', only its own Node object")),
+            name => require(name == node, &format!("node '{node}' cannot read '{name}', only its own Node object")),
         },
         _ => Err(String::new()),
     }
@@ -311,8 +311,8 @@ mod tests {
         let check = |allowed: bool, verb: &str, resource: &str, namespace: &str, name: &str| {
             let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
             let subresource = subresource.to_owned();
-            let asked = Attributes { subresource, ..Attributes::resource(verb, "", resource, namespace, name) };
-            let decided = nodes.decide("n", &asked);
+            let attrs = Attributes { subresource, ..Attributes::resource(verb, "", resource, namespace, name) };
+            let decided = nodes.decide("n", &attrs);
             assert_eq!(decided.is_ok(), allowed, "{verb} {resource} {namespace}/{name}: {decided:?}");
         };
         for (resource, names) in [
@@ -370,10 +370,10 @@ mod tests {
     #[test]
     fn pods_are_listed_by_their_node() {
         let nodes = nodes();
-        let mut asked = Attributes::resource("list", "", "pods", "", "");
+        let mut attrs = Attributes::resource("list", "", "pods", "", "");
         let words = "can only list/watch pods with spec.nodeName field selector";
-        assert_eq!(nodes.decide("n", &asked), Err(words.to_owned()));
-        asked.fields = vec![("spec.nodeName".to_owned(), "n".to_owned())];
-        assert_eq!((nodes.decide("n", &asked), nodes.decide("m", &asked).is_ok()), (Ok(()), false));
+        assert_eq!(nodes.decide("n", &attrs), Err(words.to_owned()));
+        attrs.fields = vec![("spec.nodeName".to_owned(), "n".to_owned())];
+        assert_eq!((nodes.decide("n", &attrs), nodes.decide("m", &attrs).is_ok()), (Ok(()), false));
     }
 }

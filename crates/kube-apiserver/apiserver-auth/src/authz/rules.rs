@@ -5,18 +5,18 @@ use k8s_openapi::api::rbac::v1::PolicyRule;
 
 const ALL: &str = "*";
 
-pub fn allows(rule: &PolicyRule, asked: &Attributes) -> bool {
-    let verb = rule.verbs.iter().any(|v| v == ALL || *v == asked.verb);
+pub fn allows(rule: &PolicyRule, attrs: &Attributes) -> bool {
+    let verb = rule.verbs.iter().any(|v| v == ALL || *v == attrs.verb);
     if !verb {
         return false;
     }
-    if !asked.is_resource {
-        return some(rule.non_resource_urls.as_ref()).iter().any(|u| url_matches(u, &asked.path));
+    if !attrs.is_resource {
+        return or_empty(rule.non_resource_urls.as_ref()).iter().any(|u| url_matches(u, &attrs.path));
     }
-    let groups = some(rule.api_groups.as_ref());
-    groups.iter().any(|g| g == ALL || *g == asked.group)
-        && some(rule.resources.as_ref()).iter().any(|r| resource_matches(r, &asked.resource, &asked.subresource))
-        && name_matches(some(rule.resource_names.as_ref()), &asked.name)
+    let groups = or_empty(rule.api_groups.as_ref());
+    groups.iter().any(|g| g == ALL || *g == attrs.group)
+        && or_empty(rule.resources.as_ref()).iter().any(|r| resource_matches(r, &attrs.resource, &attrs.subresource))
+        && name_matches(or_empty(rule.resource_names.as_ref()), &attrs.name)
 }
 
 /// Returns the rules that allow every request.
@@ -28,7 +28,7 @@ pub fn everything() -> [PolicyRule; 2] {
     ]
 }
 
-fn some(list: Option<&Vec<String>>) -> &[String] {
+fn or_empty(list: Option<&Vec<String>>) -> &[String] {
     list.map_or(&[], Vec::as_slice)
 }
 
@@ -60,13 +60,13 @@ fn url_matches(rule: &str, path: &str) -> bool {
 pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
     let one = |s: &str| Some(vec![s.to_owned()]);
     let mut out = Vec::new();
-    let names: Vec<Option<Vec<String>>> = match some(rule.resource_names.as_ref()) {
+    let names: Vec<Option<Vec<String>>> = match or_empty(rule.resource_names.as_ref()) {
         [] => vec![None],
         names => names.iter().map(|n| one(n)).collect(),
     };
     for verb in &rule.verbs {
-        for group in some(rule.api_groups.as_ref()) {
-            for resource in some(rule.resources.as_ref()) {
+        for group in or_empty(rule.api_groups.as_ref()) {
+            for resource in or_empty(rule.resources.as_ref()) {
                 for name in &names {
                     out.push(PolicyRule {
                         verbs: vec![verb.clone()],
@@ -78,7 +78,7 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
                 }
             }
         }
-        for url in some(rule.non_resource_urls.as_ref()) {
+        for url in or_empty(rule.non_resource_urls.as_ref()) {
             out.push(PolicyRule { verbs: vec![verb.clone()], non_resource_urls: one(url), ..PolicyRule::default() });
         }
     }
@@ -87,13 +87,13 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
 
 /// Counts the atoms without creating them. A rule of one kilobyte can expand to millions.
 pub fn count_atoms(rule: &PolicyRule) -> usize {
-    let length = |list: &Option<Vec<String>>| some(list.as_ref()).len();
+    let length = |list: &Option<Vec<String>>| or_empty(list.as_ref()).len();
     let factors = [length(&rule.api_groups), length(&rule.resources), length(&rule.resource_names)];
     let places = factors.into_iter().map(|factor| factor.max(1)).fold(1, usize::saturating_mul);
     places.saturating_add(length(&rule.non_resource_urls)).saturating_mul(rule.verbs.len())
 }
 
-pub fn all_words(rule: &PolicyRule) -> impl Iterator<Item = &String> {
+pub fn all_strings(rule: &PolicyRule) -> impl Iterator<Item = &String> {
     let lists = [&rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls];
     lists.into_iter().flatten().flatten().chain(&rule.verbs)
 }
@@ -104,17 +104,17 @@ pub fn covers(owned: &[PolicyRule], atom: &PolicyRule) -> bool {
         let within = |owned: &[String], wanted: &[String]| {
             owned.iter().any(|o| o == ALL) || wanted.iter().all(|w| owned.contains(w))
         };
-        let urls = some(atom.non_resource_urls.as_ref());
+        let urls = or_empty(atom.non_resource_urls.as_ref());
         if !urls.is_empty() {
-            let owned = some(rule.non_resource_urls.as_ref());
+            let owned = or_empty(rule.non_resource_urls.as_ref());
             return within(&rule.verbs, &atom.verbs) && urls.iter().all(|u| owned.iter().any(|o| url_matches(o, u)));
         }
-        let resources = some(atom.resources.as_ref());
-        let names = some(rule.resource_names.as_ref());
-        let wanted_names = some(atom.resource_names.as_ref());
+        let resources = or_empty(atom.resources.as_ref());
+        let names = or_empty(rule.resource_names.as_ref());
+        let wanted_names = or_empty(atom.resource_names.as_ref());
         within(&rule.verbs, &atom.verbs)
-            && within(some(rule.api_groups.as_ref()), some(atom.api_groups.as_ref()))
-            && resources.iter().all(|r| covers_resource(some(rule.resources.as_ref()), r))
+            && within(or_empty(rule.api_groups.as_ref()), or_empty(atom.api_groups.as_ref()))
+            && resources.iter().all(|r| covers_resource(or_empty(rule.resources.as_ref()), r))
             && (names.is_empty() || (!wanted_names.is_empty() && wanted_names.iter().all(|n| names.contains(n))))
     })
 }
@@ -142,9 +142,9 @@ mod tests {
 
     fn check(rule: &PolicyRule, verb: &str, group: &str, resource: &str, name: &str, expected: bool) {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-        let mut asked = Attributes::resource(verb, group, resource, "ns", name);
-        subresource.clone_into(&mut asked.subresource);
-        assert_eq!(allows(rule, &asked), expected, "{rule:?} {asked:?}");
+        let mut attrs = Attributes::resource(verb, group, resource, "ns", name);
+        subresource.clone_into(&mut attrs.subresource);
+        assert_eq!(allows(rule, &attrs), expected, "{rule:?} {attrs:?}");
     }
 
     #[test]
@@ -194,8 +194,8 @@ mod tests {
             ..PolicyRule::default()
         };
         for (path, expected) in [("/healthz", true), ("/api/v1", true), ("/api", false), ("/metrics", false)] {
-            let asked = Attributes { verb: "get".into(), path: path.into(), ..Attributes::default() };
-            assert_eq!(allows(&rule, &asked), expected, "{path}");
+            let attrs = Attributes { verb: "get".into(), path: path.into(), ..Attributes::default() };
+            assert_eq!(allows(&rule, &attrs), expected, "{path}");
         }
     }
 

@@ -70,7 +70,7 @@ pub struct Webhook {
     ttls: [Duration; 2],
     on_failure: FailurePolicy,
     conditions: Vec<Expression>,
-    answers: ResponseCache,
+    responses: ResponseCache,
 }
 
 impl Webhook {
@@ -80,9 +80,9 @@ impl Webhook {
 
     fn plain(remote: Remote, version: &str, ttls: [Duration; 2]) -> Self {
         let remote = remote.with_backoff(Remote::AUTH_BACKOFF);
-        let (version, answers) = (version.to_owned(), ResponseCache::default());
+        let (version, responses) = (version.to_owned(), ResponseCache::default());
         let timeout = MAX_TIMEOUT;
-        Self { remote, timeout, version, ttls, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
+        Self { remote, timeout, version, ttls, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), responses }
     }
 
     pub fn new(given: WebhookConfig, dialer: &Dialer) -> anyhow::Result<Self> {
@@ -96,23 +96,24 @@ impl Webhook {
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
         ensure!(is_v1 || given.match_conditions.is_empty(), "matchConditionSubjectAccessReviewVersion must be v1");
         let model = Some("io.k8s.api.authorization.v1.SubjectAccessReviewSpec");
-        let compile =
-            |given: &Condition| match_conditions::about("request", model, &given.expression, ResultType::Bool);
+        let compile = |given: &Condition| {
+            match_conditions::compile_with_variable("request", model, &given.expression, ResultType::Bool)
+        };
         let conditions = given.match_conditions.iter().map(compile);
-        let life = |is_kept, given: Option<Duration>, default| match is_kept {
+        let ttl = |is_kept, given: Option<Duration>, default| match is_kept {
             Some(false) => Duration::ZERO,
-            _ => given.filter(|life| !life.is_zero()).unwrap_or(default),
+            _ => given.filter(|ttl| !ttl.is_zero()).unwrap_or(default),
         };
         let ttls = [
-            life(given.cache_authorized_requests, given.authorized_ttl, AUTHORIZED_TTL),
-            life(given.cache_unauthorized_requests, given.unauthorized_ttl, UNAUTHORIZED_TTL),
+            ttl(given.cache_authorized_requests, given.authorized_ttl, AUTHORIZED_TTL),
+            ttl(given.cache_unauthorized_requests, given.unauthorized_ttl, UNAUTHORIZED_TTL),
         ];
         let conditions = conditions.collect::<Result<_, _>>().context("matchConditions")?;
         Ok(Self { timeout, on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, ttls) })
     }
 
-    pub async fn decide(&self, user: &User, asked: &Attributes, name: &str, metrics: &ChainMetrics) -> Decision {
-        match self.status(spec(user, asked), name, metrics).await {
+    pub async fn decide(&self, user: &User, attrs: &Attributes, name: &str, metrics: &ChainMetrics) -> Decision {
+        match self.status(spec(user, attrs), name, metrics).await {
             Ok(status) => {
                 let (denied, reason) =
                     (status["denied"] == true, status["reason"].as_str().unwrap_or_default().to_owned());
@@ -137,39 +138,40 @@ impl Webhook {
         }
         let version = format!("authorization.k8s.io/{}", self.version);
         let review = json!({"apiVersion": version, "kind": "SubjectAccessReview", "spec": spec});
-        let begun = Instant::now();
+        let start = Instant::now();
         // This does not run for a cached response.
-        let life = |status: &Value| {
-            metrics.called(name, "success", begun.elapsed(), false);
+        let ttl = |status: &Value| {
+            metrics.called(name, "success", start.elapsed(), false);
             self.ttls[usize::from(status["allowed"] != true)]
         };
-        self.answers.ask(&self.remote, &review, life).await.inspect_err(|_| {
-            let result = if begun.elapsed() >= self.timeout { "timeout" } else { "error" };
-            metrics.called(name, result, begun.elapsed(), self.on_failure == FailurePolicy::NoOpinion);
+        self.responses.get_or_fetch(&self.remote, &review, ttl).await.inspect_err(|_| {
+            let result = if start.elapsed() >= self.timeout { "timeout" } else { "error" };
+            metrics.called(name, result, start.elapsed(), self.on_failure == FailurePolicy::NoOpinion);
         })
     }
 
     fn matches(&self, spec: &Value) -> Result<bool, String> {
         let mut variables = Variables::default();
         variables.bind_object("request", spec);
-        match_conditions::hold(&self.conditions, &variables)
+        match_conditions::all_true(&self.conditions, &variables)
     }
 }
 
-fn spec(user: &User, asked: &Attributes) -> Value {
+fn spec(user: &User, attrs: &Attributes) -> Value {
     let mut spec = json!({"user": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-    if !asked.is_resource {
-        spec["nonResourceAttributes"] = json!({"path": asked.path, "verb": asked.verb});
+    if !attrs.is_resource {
+        spec["nonResourceAttributes"] = json!({"path": attrs.path, "verb": attrs.verb});
         return spec;
     }
     spec["resourceAttributes"] = json!({
-        "namespace": asked.namespace, "verb": asked.verb, "group": asked.group, "version": asked.version,
-        "resource": asked.resource, "subresource": asked.subresource, "name": asked.name,
+        "namespace": attrs.namespace, "verb": attrs.verb, "group": attrs.group, "version": attrs.version,
+        "resource": attrs.resource, "subresource": attrs.subresource, "name": attrs.name,
     });
-    let [fields, labels] = &asked.selectors;
-    for (name, all) in
-        [("fieldSelector", requirements(fields, of_fields)), ("labelSelector", requirements(labels, of_labels))]
-    {
+    let [fields, labels] = &attrs.selectors;
+    for (name, all) in [
+        ("fieldSelector", requirements(fields, field_requirements)),
+        ("labelSelector", requirements(labels, label_requirements)),
+    ] {
         if !all.is_empty() {
             spec["resourceAttributes"][name] = json!({"requirements": all});
         }
@@ -190,7 +192,7 @@ fn requirements(selector: &Value, parse: fn(&str) -> Vec<Value>) -> Vec<Value> {
     }
 }
 
-fn of_fields(raw: &str) -> Vec<Value> {
+fn field_requirements(raw: &str) -> Vec<Value> {
     let one = |term: &Term| json!({"key": term.field, "operator": if term.negated { "NotIn" } else { "In" }, "values": [term.value]});
     let selector = FieldSelector::parse(raw).unwrap_or_default();
     let mut terms = Vec::from_iter(selector.terms());
@@ -198,7 +200,7 @@ fn of_fields(raw: &str) -> Vec<Value> {
     terms.into_iter().map(one).collect()
 }
 
-fn of_labels(raw: &str) -> Vec<Value> {
+fn label_requirements(raw: &str) -> Vec<Value> {
     let one = |Requirement { key, operator, values }: &Requirement| match operator {
         Operator::Equals | Operator::DoubleEquals | Operator::In => {
             Some(json!({"key": key, "operator": "In", "values": values}))
@@ -219,10 +221,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_webhook_is_told_both_selectors() {
+    fn a_webhook_gets_both_selectors() {
         let query = Query::parse("fieldSelector=a!%3Db&labelSelector=c%3Dd,!e,f%3E1");
-        let told = spec(&User::default(), &(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &query)).into());
-        let of = |selector: &str| &told["resourceAttributes"][selector]["requirements"];
+        let review = spec(&User::default(), &(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &query)).into());
+        let of = |selector: &str| &review["resourceAttributes"][selector]["requirements"];
         assert_eq!(*of("fieldSelector"), json!([{"key": "a", "operator": "NotIn", "values": ["b"]}]));
         let labels = json!([{"key": "c", "operator": "In", "values": ["d"]}, {"key": "e", "operator": "DoesNotExist"}]);
         assert_eq!(*of("labelSelector"), labels);

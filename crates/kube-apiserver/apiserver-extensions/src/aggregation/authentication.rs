@@ -25,21 +25,21 @@ pub async fn run(api: &dyn WriteContext, client_ca: &Path, rules: Option<&Rules>
         .inspect_err(|error| tracing::warn!(%error, "failed to watch the client CA files for changes"))
         .ok();
     loop {
-        let there = maps.get(&key);
-        let published = publish(api, client_ca, rules, there.as_ref().map(|entry| entry.value())).await;
+        let existing = maps.get(&key);
+        let published = publish(api, client_ca, rules, existing.as_ref().map(|entry| entry.value())).await;
         if let Err(error) = &published {
             tracing::warn!(%error, "failed to update ConfigMap kube-system/extension-apiserver-authentication");
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = maps.until_changed(&key, there.map(|entry| entry.revision)) => {}
-            () = renewed(&mut files) => {}
+            () = maps.until_changed(&key, existing.map(|entry| entry.revision)) => {}
+            () = wait_for_change(&mut files) => {}
             () = tokio::time::sleep(RETRY), if published.is_err() => {}
         }
     }
 }
 
-async fn renewed(files: &mut Option<Watch>) {
+async fn wait_for_change(files: &mut Option<Watch>) {
     let seen = match files {
         Some(watch) => watch.changed().await.is_ok(),
         None => false,
@@ -53,10 +53,10 @@ async fn publish(
     api: &dyn WriteContext,
     client_ca: &Path,
     rules: Option<&Rules>,
-    there: Option<Value>,
+    existing: Option<Value>,
 ) -> Result<(), ApiError> {
-    let ours = ours(client_ca, rules).map_err(ApiError::internal)?;
-    if there.is_some_and(|there| merged(&there["data"], &ours) == there["data"]) {
+    let ours = own_values(client_ca, rules).map_err(ApiError::internal)?;
+    if existing.is_some_and(|existing| merged(&existing["data"], &ours) == existing["data"]) {
         return Ok(());
     }
     let wanted = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"namespace": NAMESPACE, "name": NAME},
@@ -72,11 +72,11 @@ async fn publish(
 /// The values of the ConfigMap by key. Each is a list of PEM certificates or of strings.
 type Lists = Vec<(&'static str, Vec<String>)>;
 
-fn ours(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
-    let mut lists = vec![("client-ca-file", blocks(&std::fs::read_to_string(clients)?))];
+fn own_values(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
+    let mut lists = vec![("client-ca-file", pem_certificates(&std::fs::read_to_string(clients)?))];
     if let Some(rules) = rules {
         lists.extend([
-            ("requestheader-client-ca-file", blocks(&std::fs::read_to_string(&rules.ca)?)),
+            ("requestheader-client-ca-file", pem_certificates(&std::fs::read_to_string(&rules.ca)?)),
             ("requestheader-allowed-names", rules.allowed.clone()),
             ("requestheader-username-headers", rules.user.clone()),
             ("requestheader-group-headers", rules.groups.clone()),
@@ -93,19 +93,19 @@ const END: &str = "-----END CERTIFICATE-----";
 
 /// Returns the certificates of a PEM bundle, without any key in it. Each ends with a newline, so that they can be
 /// joined and split again.
-fn blocks(bundle: &str) -> Vec<String> {
+fn pem_certificates(bundle: &str) -> Vec<String> {
     let insides = bundle.split(BEGIN).skip(1).filter_map(|block| Some(block.split_once(END)?.0));
     insides.map(|inside| format!("{BEGIN}{}{END}\n", inside.replace('\r', ""))).collect()
 }
 
 /// Merges this server's values into the existing data. Expired CAs are removed.
-fn merged(there: &Value, ours: &Lists) -> Value {
-    let mut data: Map<String, Value> = there.as_object().cloned().unwrap_or_default();
+fn merged(existing: &Value, ours: &Lists) -> Value {
+    let mut data: Map<String, Value> = existing.as_object().cloned().unwrap_or_default();
     for (key, own) in ours {
-        let said = there[*key].as_str().unwrap_or_default();
+        let said = existing[*key].as_str().unwrap_or_default();
         let certificates = key.ends_with("-ca-file");
         let mut list = match certificates {
-            true => blocks(said).into_iter().filter(|block| is_valid(block)).collect(),
+            true => pem_certificates(said).into_iter().filter(|block| is_valid(block)).collect(),
             false => serde_json::from_str::<Vec<String>>(said).unwrap_or_default(),
         };
         let missing: Vec<String> = own.iter().filter(|item| !list.contains(item)).cloned().collect();
@@ -126,13 +126,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_server_adds_what_is_its_own() {
+    fn each_server_merges_its_own_values() {
         let now = jiff::Timestamp::now();
         let authority = |then| pki::Authority::create("a", then).expect("an authority").cert_pem;
         let [one, other] = [authority(now), authority(now)];
         let old = authority("1990-01-01T00:00:00Z".parse().expect("a time"));
         let of = |bundle: &str, name: &str| -> Lists {
-            vec![("client-ca-file", blocks(bundle)), ("requestheader-allowed-names", vec![name.to_owned()])]
+            vec![("client-ca-file", pem_certificates(bundle)), ("requestheader-allowed-names", vec![name.to_owned()])]
         };
         let first = merged(&json!({"client-ca-file": old, "x": "y"}), &of(&one, "a"));
         assert_eq!(first, json!({"client-ca-file": one, "requestheader-allowed-names": r#"["a"]"#, "x": "y"}));
@@ -149,7 +149,7 @@ mod tests {
         for bundle in
             [format!("{key_pem}{cert_pem}{key_pem}"), cert_pem.trim_end().to_owned(), cert_pem.replace('\n', "\r\n")]
         {
-            assert_eq!(blocks(&bundle), [cert_pem.as_str()]);
+            assert_eq!(pem_certificates(&bundle), [cert_pem.as_str()]);
         }
     }
 }

@@ -17,13 +17,13 @@ pub struct Reference {
 
 /// The status, reason and message of the Available condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct Availability {
     pub available: bool,
     pub reason: &'static str,
     pub message: String,
 }
 
-impl Finding {
+impl Availability {
     pub fn passed() -> Self {
         Self { available: true, reason: "Passed", message: "all checks passed".to_owned() }
     }
@@ -35,27 +35,27 @@ impl Finding {
 
 /// Returns why the Service cannot be reached, if that is evident from the cached objects. Ports and endpoints are
 /// checked only for a ClusterIP Service.
-pub fn service_failure(reference: &Reference, service: Option<&Value>, slices: &[Value]) -> Option<Finding> {
+pub fn service_failure(reference: &Reference, service: Option<&Value>, slices: &[Value]) -> Option<Availability> {
     let named = format!("service/{} in {:?}", reference.name, reference.namespace);
     let Some(service) = service else {
-        return Some(Finding::failed("ServiceNotFound", format!("{named} is not present")));
+        return Some(Availability::failed("ServiceNotFound", format!("{named} is not present")));
     };
     if service["spec"]["type"] != "ClusterIP" {
         return None;
     }
     let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
     let Some(port) = ports.find(|port| port["port"] == reference.port) else {
-        return Some(Finding::failed(
+        return Some(Availability::failed(
             "ServicePortError",
             format!("{named} is not listening on port {}", reference.port),
         ));
     };
     if slices.is_empty() {
-        return Some(Finding::failed("EndpointsNotFound", format!("cannot find endpointslices for {named}")));
+        return Some(Availability::failed("EndpointsNotFound", format!("cannot find endpointslices for {named}")));
     }
     let port = port["name"].as_str().unwrap_or_default();
     let missing = || format!("endpointslices for {named} have no addresses with port name {port:?}");
-    (!slices.iter().any(|slice| is_ready(slice, port))).then(|| Finding::failed("MissingEndpoints", missing()))
+    (!slices.iter().any(|slice| is_ready(slice, port))).then(|| Availability::failed("MissingEndpoints", missing()))
 }
 
 fn is_ready(slice: &Value, port: &str) -> bool {
@@ -73,26 +73,26 @@ pub fn is_available(object: &Value) -> bool {
 }
 
 /// Returns whether the APIService already has this condition.
-pub fn has_condition(object: &Value, finding: &Finding) -> bool {
-    condition(object).is_some_and(|told| {
-        is_available(object) == finding.available
-            && told["reason"] == finding.reason
-            && told["message"] == finding.message
+pub fn has_condition(object: &Value, availability: &Availability) -> bool {
+    condition(object).is_some_and(|reported| {
+        is_available(object) == availability.available
+            && reported["reason"] == availability.reason
+            && reported["message"] == availability.message
     })
 }
 
 /// Returns the APIService with the condition. The transition time changes only with the status.
-pub fn with_condition(object: &Value, finding: &Finding, now: Timestamp) -> Value {
-    let status = if finding.available { "True" } else { "False" };
+pub fn with_condition(object: &Value, availability: &Availability, now: Timestamp) -> Value {
+    let status = if availability.available { "True" } else { "False" };
     let before = condition(object).filter(|before| before["status"] == status);
     let since = before.map_or_else(|| meta::format_time(now).into(), |before| before["lastTransitionTime"].clone());
-    let told = json!({
-        "type": AVAILABLE, "status": status, "reason": finding.reason, "message": finding.message,
+    let reported = json!({
+        "type": AVAILABLE, "status": status, "reason": availability.reason, "message": availability.message,
         "lastTransitionTime": since,
     });
     let mut new = object.clone();
     let others = items(&object["status"]["conditions"]).filter(|condition| condition["type"] != AVAILABLE);
-    new["status"]["conditions"] = others.cloned().chain([told]).collect();
+    new["status"]["conditions"] = others.cloned().chain([reported]).collect();
     new
 }
 
@@ -101,12 +101,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stands_in_the_way() {
+    fn service_failures_are_reported() {
         let reference = Reference { namespace: "n".to_owned(), name: "s".to_owned(), port: 443 };
         let service = |port: u16| json!({"spec": {"type": "ClusterIP", "ports": [{"name": "https", "port": port}]}});
         let slice = |port: &str, ready: bool| json!({"ports": [{"name": port, "port": 1}], "endpoints": [{"conditions": {"ready": ready}}]});
         let check = |service: Option<&Value>, slices: &[Value], expected: Option<[&'static str; 2]>| {
-            let expected = expected.map(|[reason, message]| Finding::failed(reason, message.to_owned()));
+            let expected = expected.map(|[reason, message]| Availability::failed(reason, message.to_owned()));
             assert_eq!(service_failure(&reference, service, slices), expected);
         };
         check(None, &[], Some(["ServiceNotFound", r#"service/s in "n" is not present"#]));
@@ -123,13 +123,13 @@ mod tests {
     #[test]
     fn the_time_is_that_of_the_last_change() {
         let [first, second, third] = [1, 2, 3].map(|minute| Timestamp::from_second(minute * 60).expect("a time"));
-        let failed = |message: &str| Finding::failed("MissingEndpoints", message.to_owned());
-        let told = with_condition(&json!({}), &failed("a"), first);
-        let again = with_condition(&told, &failed("b"), second);
+        let failed = |message: &str| Availability::failed("MissingEndpoints", message.to_owned());
+        let reported = with_condition(&json!({}), &failed("a"), first);
+        let again = with_condition(&reported, &failed("b"), second);
         let time = |object: &Value| object["status"]["conditions"][0]["lastTransitionTime"].clone();
-        assert_eq!(time(&again), time(&told));
+        assert_eq!(time(&again), time(&reported));
         assert!(has_condition(&again, &failed("b")) && !has_condition(&again, &failed("a")) && !is_available(&again));
-        let passed = with_condition(&again, &Finding::passed(), third);
+        let passed = with_condition(&again, &Availability::passed(), third);
         assert!(is_available(&passed) && time(&passed) == "1970-01-01T00:03:00Z", "{passed}");
     }
 }

@@ -18,12 +18,12 @@ pub(super) struct ApiServices {
 impl ApiServices {
     pub fn update(&mut self, entries: &[Arc<Entry>]) {
         let before = std::mem::take(self);
-        let known = before.objects.into_iter().zip(&before.sources);
-        let mut known: HashMap<_, _> =
-            known.map(|(object, (entry, available))| ((&*entry.key, entry.revision), (object, *available))).collect();
+        let state = before.objects.into_iter().zip(&before.sources);
+        let mut state: HashMap<_, _> =
+            state.map(|(object, (entry, available))| ((&*entry.key, entry.revision), (object, *available))).collect();
         for entry in entries {
             let decode = || Some((entry.typed().ok()?, availability::is_available(&entry.value())));
-            if let Some((object, available)) = known.remove(&(&*entry.key, entry.revision)).or_else(decode) {
+            if let Some((object, available)) = state.remove(&(&*entry.key, entry.revision)).or_else(decode) {
                 self.objects.push(object);
                 self.sources.push((entry.clone(), available));
             }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::Versions;
 use super::remote::Remote;
-use crate::crd::age;
+use crate::crd::version_rank;
 
 pub fn path(group: &str, version: &str) -> String {
     if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
@@ -24,7 +24,7 @@ pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
     for listed in list["resources"].as_array().into_iter().flatten() {
         let name = listed["name"].as_str().unwrap_or_default();
         let (resource, sub) = name.split_once('/').map_or((name, None), |(resource, sub)| (resource, Some(sub)));
-        let at = found.iter().position(|known| known["resource"] == resource).unwrap_or_else(|| {
+        let at = found.iter().position(|state| state["resource"] == resource).unwrap_or_else(|| {
             // Metrics adapters list only subresources.
             let none = json!({"group": "", "version": "", "kind": ""});
             found.push(
@@ -124,10 +124,10 @@ impl DiscoveryFormat {
         match self {
             Self::Plain => json!({"groupVersion": format!("{}/{version}", remote.group), "version": version}),
             Self::Aggregated => {
-                let known = remote.known();
+                let state = remote.state();
                 let freshness = if remote.is_current() { "Current" } else { "Stale" };
                 let mut entry = json!({"version": version, "freshness": freshness});
-                if let Some(resources) = known.resources.as_ref().filter(|resources| !resources.is_empty()) {
+                if let Some(resources) = state.resources.as_ref().filter(|resources| !resources.is_empty()) {
                     entry["resources"] = resources.clone().into();
                 }
                 entry
@@ -153,7 +153,7 @@ pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &Versions
         let Some(listed) = group["versions"].as_array_mut() else { continue };
         listed.sort_by_cached_key(|version| {
             let version = version["version"].as_str().unwrap_or_default();
-            (Reverse((versions.priority(&name, version).version, age(version))), version.to_owned())
+            (Reverse((versions.priority(&name, version).version, version_rank(version))), version.to_owned())
         });
         if form == DiscoveryFormat::Plain {
             group["preferredVersion"] = group["versions"][0].clone();
@@ -171,9 +171,9 @@ pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &Versions
 /// Adds the documents of aggregated APIs to the OpenAPI v3 index.
 pub fn merge_index(index: &mut Value, versions: &Versions) {
     for remote in versions.remotes() {
-        let (known, path) = (remote.known(), path(&remote.group, &remote.version));
-        let converted = known.converted.as_ref().map(|document| format!("/openapi/v3{path}?hash={}", document.hash));
-        if let Some(url) = known.openapi.clone().or(converted) {
+        let (state, path) = (remote.state(), path(&remote.group, &remote.version));
+        let converted = state.converted.as_ref().map(|document| format!("/openapi/v3{path}?hash={}", document.hash));
+        if let Some(url) = state.openapi.clone().or(converted) {
             index["paths"][path.trim_start_matches('/')] = json!({"serverRelativeURL": url});
         }
     }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn others_come_among_the_groups() {
+    fn aggregated_groups_are_merged_by_priority() {
         let objects =
             [service("m.io", "v1", 100, false), service("a.io", "v2", 20, false), service("a.io", "v1", 7, true)];
         let versions = Versions::of(objects.iter().map(|object| (object, false)), &Versions::default(), None);

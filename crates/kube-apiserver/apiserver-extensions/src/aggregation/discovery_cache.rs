@@ -67,16 +67,16 @@ impl super::Aggregated {
     /// Returns the cached discovery documents of `catalog` and the aggregated APIs.
     pub fn discovery(&self, catalog: &Arc<Catalog>) -> Arc<Discovery> {
         let (versions, catalog) = (self.versions(), Arc::downgrade(catalog));
-        let others: Vec<_> = versions.remotes().map(|remote| remote.known()).collect();
+        let others: Vec<_> = versions.remotes().map(|remote| remote.state()).collect();
         let peers = self.peer_resources.load_full();
-        let mut known = self.discovery.lock();
-        if !known.catalog.ptr_eq(&catalog)
-            || !Arc::ptr_eq(&known.versions, &versions)
-            || !Arc::ptr_eq(&known.peers, &peers)
-            || !same_pointers(&known.others, &others)
+        let mut state = self.discovery.lock();
+        if !state.catalog.ptr_eq(&catalog)
+            || !Arc::ptr_eq(&state.versions, &versions)
+            || !Arc::ptr_eq(&state.peers, &peers)
+            || !same_pointers(&state.others, &others)
         {
-            *known = Arc::new(Discovery { catalog, versions, others, peers, ..Discovery::default() });
+            *state = Arc::new(Discovery { catalog, versions, others, peers, ..Discovery::default() });
         }
-        known.clone()
+        state.clone()
     }
 }

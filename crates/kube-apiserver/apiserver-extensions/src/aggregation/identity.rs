@@ -31,19 +31,20 @@ const ESCAPED: &AsciiSet = &CONTROLS
 
 /// Removes front proxy headers that the client has sent, including those that flags name, because the backend might
 /// trust them.
-pub fn forget(headers: &mut HeaderMap, rules: Option<&Rules>) {
-    let is_believed = |name: &str| name.starts_with(PREFIX) || rules.is_some_and(|rules| is_named(name, rules));
-    let said: Vec<HeaderName> = headers.keys().filter(|name| is_believed(name.as_str())).cloned().collect();
-    said.iter().for_each(|name| drop(headers.remove(name)));
+pub fn remove_headers(headers: &mut HeaderMap, rules: Option<&Rules>) {
+    let is_trusted =
+        |name: &str| name.starts_with(PREFIX) || rules.is_some_and(|rules| is_configured_header(name, rules));
+    let names: Vec<HeaderName> = headers.keys().filter(|name| is_trusted(name.as_str())).cloned().collect();
+    names.iter().for_each(|name| drop(headers.remove(name)));
 }
 
-fn is_named(header: &str, rules: &Rules) -> bool {
+fn is_configured_header(header: &str, rules: &Rules) -> bool {
     rules.user.iter().chain(&rules.uid).chain(&rules.groups).any(|name| name.eq_ignore_ascii_case(header))
         || rules.extra.iter().any(|prefix| header.starts_with(&prefix.to_lowercase()))
 }
 
 /// Sets the headers for `user`, replacing any that the client has sent.
-pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
+pub fn set_headers(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
     // Without a name in the headers, the request would be made as the front proxy.
     if user.name.is_empty() {
         return Err(ApiError::unauthorized());
@@ -52,7 +53,7 @@ pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
     if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     }
-    forget(headers, None);
+    remove_headers(headers, None);
     let mut add = |name: &str, text: &str| {
         let name = HeaderName::try_from(format!("{PREFIX}{name}")).map_err(ApiError::internal)?;
         headers.append(name, HeaderValue::from_bytes(text.as_bytes()).map_err(ApiError::internal)?);
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_names_or_hides_himself() {
+    fn clients_cannot_set_or_drop_identity_headers() {
         let mut headers = HeaderMap::new();
         headers.insert("x-remote-user", HeaderValue::from_static("root"));
         headers.insert("x-remote-extra-a", HeaderValue::from_static("b"));
@@ -89,10 +90,10 @@ mod tests {
             extra: [("example.com/Scope%".to_owned(), vec!["x".to_owned()])].into(),
             ..User::default()
         };
-        put(&mut headers, &user).expect("plain text");
-        let mut said: Vec<String> =
+        set_headers(&mut headers, &user).expect("plain text");
+        let mut names: Vec<String> =
             headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().expect("text"))).collect();
-        said.sort();
+        names.sort();
         let expected = [
             "accept=*/*",
             "x-remote-extra-example.com%2fscope%25=x",
@@ -100,7 +101,7 @@ mod tests {
             "x-remote-group=two",
             "x-remote-user=ann",
         ];
-        assert_eq!(said, expected);
+        assert_eq!(names, expected);
     }
 
     #[test]
@@ -109,7 +110,7 @@ mod tests {
         let rules = Rules { ca: "ca".into(), allowed: Vec::new(), user, uid, groups, extra };
         let names = ["who", "id", "team", "more-a", "x-remote-user", "other"].map(HeaderName::from_static);
         let mut headers = HeaderMap::from_iter(names.map(|name| (name, HeaderValue::from_static("x"))));
-        forget(&mut headers, Some(&rules));
+        remove_headers(&mut headers, Some(&rules));
         assert_eq!(headers.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["other"]);
     }
 }

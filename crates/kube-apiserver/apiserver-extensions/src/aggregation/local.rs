@@ -14,7 +14,7 @@ const AT_START: &str = "onstart";
 const ALWAYS: &str = "true";
 
 /// The desired APIServices, by name.
-pub type Wanted = BTreeMap<String, Value>;
+pub type DesiredServices = BTreeMap<String, Value>;
 
 #[derive(Debug, PartialEq)]
 pub enum Step {
@@ -23,7 +23,7 @@ pub enum Step {
     Remove(String),
 }
 
-pub fn of_builtin(group_versions: &[(&str, &str)]) -> Wanted {
+pub fn of_builtin(group_versions: &[(&str, &str)]) -> DesiredServices {
     let others = group_versions.iter().filter(|(group, _)| *group != super::GROUP);
     let named = |&(group, version): &(&str, &str)| {
         let object = object(group, version, priorities::default(group, version), AT_START);
@@ -41,7 +41,7 @@ pub fn served<'a>(definitions: impl Iterator<Item = &'a CustomResourceDefinition
 }
 
 /// Makes `wanted` the APIServices of these group versions of CRDs. Returns whether it has changed.
-pub fn update_custom(wanted: &mut Wanted, served: &BTreeSet<(&str, &str)>) -> bool {
+pub fn update_custom(wanted: &mut DesiredServices, served: &BTreeSet<(&str, &str)>) -> bool {
     let (mut before, mut has_new) = (std::mem::take(wanted), false);
     for (group, version) in served {
         let name = name(group, version);
@@ -72,25 +72,25 @@ fn object(group: &str, version: &str, priority: Priority, managed: &str) -> Valu
 
 /// Returns the writes that are needed. APIServices without the auto-managed label belong to their creators and are left
 /// alone.
-pub fn plan(builtin: &Wanted, custom: &Wanted, there: &[APIService], at_start: bool) -> Vec<Step> {
+pub fn plan(builtin: &DesiredServices, custom: &DesiredServices, existing: &[APIService], at_start: bool) -> Vec<Step> {
     let managed = |service: &APIService| {
         let label = service.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED)).cloned();
         label.filter(|label| [ALWAYS, AT_START].contains(&label.as_str()))
     };
-    let known: BTreeMap<&str, &APIService> =
-        there.iter().filter_map(|service| Some((service.metadata.name.as_deref()?, service))).collect();
+    let state: BTreeMap<&str, &APIService> =
+        existing.iter().filter_map(|service| Some((service.metadata.name.as_deref()?, service))).collect();
     let mut steps = Vec::new();
     let wanted =
         custom.iter().filter(|(name, _)| !builtin.contains_key(*name)).chain(builtin.iter().filter(|_| at_start));
     for (name, object) in wanted {
-        let right = known.get(name.as_str()).is_some_and(|service| {
+        let right = state.get(name.as_str()).is_some_and(|service| {
             managed(service).is_none() || serde_json::to_value(&service.spec).is_ok_and(|spec| spec == object["spec"])
         });
         if !right {
             steps.push(Step::Ensure(object.clone()));
         }
     }
-    for (name, service) in known {
+    for (name, service) in state {
         let kept = match managed(service).as_deref() {
             Some(ALWAYS) => custom.contains_key(name) || builtin.contains_key(name),
             Some(AT_START) => !at_start || builtin.contains_key(name),
@@ -127,19 +127,19 @@ mod tests {
         serde_json::from_value(object(group, "v1", priority, managed)).expect("an APIService")
     }
 
-    fn check(there: &[APIService], at_start: bool, expected: &[&str]) {
+    fn check(existing: &[APIService], at_start: bool, expected: &[&str]) {
         let builtin = of_builtin(&[("apps", "v1"), ("apiregistration.k8s.io", "v1")]);
-        let custom = Wanted::from([("v1.a.b".to_owned(), object("a.b", "v1", priorities::CUSTOM, ALWAYS))]);
-        let steps = plan(&builtin, &custom, there, at_start);
-        let said = steps.iter().map(|step| match step {
+        let custom = DesiredServices::from([("v1.a.b".to_owned(), object("a.b", "v1", priorities::CUSTOM, ALWAYS))]);
+        let steps = plan(&builtin, &custom, existing, at_start);
+        let actions = steps.iter().map(|step| match step {
             Step::Ensure(object) => format!("+{}", api::meta::name(object)),
             Step::Remove(name) => format!("-{name}"),
         });
-        assert_eq!(said.collect::<Vec<_>>(), expected);
+        assert_eq!(actions.collect::<Vec<_>>(), expected);
     }
 
     #[test]
-    fn what_is_served_here_has_its_api_service() {
+    fn local_versions_get_api_services() {
         check(&[], true, &["+v1.a.b", "+v1.apps"]);
         check(&[], false, &["+v1.a.b"]);
         let right = service("a.b", ALWAYS, 1000);
@@ -153,16 +153,19 @@ mod tests {
 
     #[test]
     fn a_definition_does_not_lower_a_version_that_is_built_in() {
-        let custom = Wanted::from([("v1.apps".to_owned(), object("apps", "v1", priorities::CUSTOM, ALWAYS))]);
+        let custom = DesiredServices::from([("v1.apps".to_owned(), object("apps", "v1", priorities::CUSTOM, ALWAYS))]);
         assert!(plan(&of_builtin(&[("apps", "v1")]), &custom, &[service("apps", AT_START, 17_800)], false).is_empty());
     }
 
     #[test]
     fn the_api_services_of_crds_change_only_with_their_group_versions() {
-        let mut wanted = Wanted::new();
+        let mut wanted = DesiredServices::new();
         let steps: [&[_]; 4] = [&[("a.b", "v1")], &[("a.b", "v1")], &[("a.b", "v1"), ("c.d", "v2")], &[("c.d", "v2")]];
         let changes = steps.map(|served| update_custom(&mut wanted, &served.iter().copied().collect()));
         assert_eq!(changes, [true, false, true, true]);
-        assert_eq!(wanted, Wanted::from([("v2.c.d".to_owned(), object("c.d", "v2", priorities::CUSTOM, ALWAYS))]));
+        assert_eq!(
+            wanted,
+            DesiredServices::from([("v2.c.d".to_owned(), object("c.d", "v2", priorities::CUSTOM, ALWAYS))])
+        );
     }
 }

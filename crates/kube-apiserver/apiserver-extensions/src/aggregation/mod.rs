@@ -31,7 +31,7 @@ use serde_json::json;
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::decoded::ApiServices;
-use self::local::{Step, Wanted};
+use self::local::{DesiredServices, Step};
 use self::remote::Remote;
 use crate::crd::{self, CrdSummaries};
 
@@ -63,30 +63,30 @@ pub trait AggregationContext: WriteContext {
 pub async fn run(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
     let (mut services, mut definitions) = (api.cached(PATH).subscribe(), api.cached(crd::PATH).subscribe());
     let builtin = local::of_builtin(&api.builtin().table.group_versions());
-    let mut keeper = Controller {
+    let mut controller = Controller {
         api,
         builtin,
         summaries: CrdSummaries::default(),
-        custom: Wanted::new(),
+        custom: DesiredServices::new(),
         services: ApiServices::default(),
         services_revision: None,
         at_start: true,
-        is_settled: false,
-        followed: HashMap::new(),
+        is_reconciled: false,
+        monitors: HashMap::new(),
         tasks: JoinSet::new(),
     };
     loop {
         services.borrow_and_update();
         definitions.borrow_and_update();
-        let settled = keeper.settle().await;
-        if let Err(error) = &settled {
+        let result = controller.reconcile().await;
+        if let Err(error) = &result {
             tracing::warn!(%error, "failed to reconcile APIServices");
         }
         tokio::select! {
             () = stop.cancelled() => return,
             seen = services.changed() => if seen.is_err() { return },
             seen = definitions.changed() => if seen.is_err() { return },
-            () = tokio::time::sleep(RETRY), if settled.is_err() => {}
+            () = tokio::time::sleep(RETRY), if result.is_err() => {}
         }
     }
 }
@@ -106,36 +106,36 @@ pub async fn wait_registered(api: &dyn AggregationContext) {
 
 struct Controller {
     api: Arc<dyn AggregationContext>,
-    builtin: Wanted,
+    builtin: DesiredServices,
     summaries: CrdSummaries,
     /// The APIServices that the CRDs need.
-    custom: Wanted,
+    custom: DesiredServices,
     services: ApiServices,
     /// The revision of their cache, read before `services`.
     services_revision: Option<u64>,
     /// True until the first successful reconciliation.
     at_start: bool,
     /// Whether `services` and `custom` have been reconciled since they last changed.
-    is_settled: bool,
-    followed: HashMap<String, (Arc<Remote>, AbortHandle)>,
+    is_reconciled: bool,
+    monitors: HashMap<String, (Arc<Remote>, AbortHandle)>,
     tasks: JoinSet<()>,
 }
 
 impl Controller {
-    async fn settle(&mut self) -> Result<(), ApiError> {
+    async fn reconcile(&mut self) -> Result<(), ApiError> {
         // Comparing the objects would miss one that this controller has created and a client has deleted since.
         let revision = self.api.cached(PATH).revision();
         if self.services_revision.replace(revision) != Some(revision) {
             self.services.update(&self.api.cached(PATH).all());
             self.api.aggregated().refresh_from(&self.services);
-            self.follow();
-            self.is_settled = false;
+            self.sync_monitors();
+            self.is_reconciled = false;
         }
         if !self.summaries.update(self.api.cached(crd::PATH).handles()).is_empty() {
             let served = local::served(self.summaries.iter().map(|(_, definition)| definition));
-            self.is_settled &= !local::update_custom(&mut self.custom, &served);
+            self.is_reconciled &= !local::update_custom(&mut self.custom, &served);
         }
-        if self.is_settled {
+        if self.is_reconciled {
             return Ok(());
         }
         let there = &self.services.objects;
@@ -161,16 +161,16 @@ impl Controller {
             })
             .await?;
         }
-        (self.at_start, self.is_settled) = (false, true);
+        (self.at_start, self.is_reconciled) = (false, true);
         Ok(())
     }
 
     /// Runs one task for each remote server, and restarts it when the APIService changes.
-    fn follow(&mut self) {
+    fn sync_monitors(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         let versions = self.api.aggregated().versions();
         let same = |remote: &Arc<Remote>| versions.remotes().any(|other| Arc::ptr_eq(remote, other));
-        self.followed.retain(|_, (remote, task)| {
+        self.monitors.retain(|_, (remote, task)| {
             let kept = same(remote);
             if !kept {
                 task.abort();
@@ -178,7 +178,7 @@ impl Controller {
             kept
         });
         for remote in versions.remotes() {
-            self.followed
+            self.monitors
                 .entry(remote.name.clone())
                 .or_insert_with(|| (remote.clone(), self.tasks.spawn(watch::run(self.api.clone(), remote.clone()))));
         }

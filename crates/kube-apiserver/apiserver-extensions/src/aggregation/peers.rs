@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use api::ApiError;
 use apiserver_model::egress::Dialer;
 use apiserver_model::http::reply::{BoxError, Reply};
-use apiserver_model::metrics::{Counters, plain};
+use apiserver_model::metrics::{Counters, family};
 use apiserver_model::user::{AUTHENTICATED, User};
 use apiserver_request::request::Request;
 use apiserver_rest::bootstrap::peer_endpoints::{self, INTERVAL};
@@ -62,13 +62,13 @@ impl PeerProxy {
         Ok(metrics.register(|registry| Self {
             backend: Backend::new(config.clone(), config.clone(), dialer),
             security: Security::Verified(config, SERVER_NAME.try_into().expect("a DNS name")),
-            rerouted: plain(
+            rerouted: family(
                 registry,
                 "apiserver_rerouted_request",
                 "Number of requests proxied to a peer API server",
                 ["code", "group", "version", "resource"],
             ),
-            sync_errors: plain(
+            sync_errors: family(
                 registry,
                 "apiserver_peer_discovery_sync_errors",
                 "Number of failures to discover the resources of peer API servers",
@@ -161,7 +161,7 @@ impl PeerProxy {
                 .header(header::HOST, SERVER_NAME)
                 .header(header::ACCEPT, LOCAL_DISCOVERY)
                 .body(apiserver_rest::proxy::empty())?;
-            identity::put(request.headers_mut(), &user)?;
+            identity::set_headers(request.headers_mut(), &user)?;
             let response = self.backend.send(&peer, request).await?;
             if !response.status().is_success() {
                 return Err(format!("GET {path} returned {}", response.status()).into());

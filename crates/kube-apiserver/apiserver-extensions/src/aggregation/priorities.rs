@@ -46,8 +46,8 @@ pub fn default(group: &str, version: &str) -> Priority {
     if group == super::GROUP {
         return Priority { group: i32::MAX, version: 1 };
     }
-    let known = BUILTIN.iter().find(|(g, v, ..)| (*g, *v) == (group, version));
-    known.map_or(CUSTOM, |&(_, _, group, version)| Priority { group, version })
+    let state = BUILTIN.iter().find(|(g, v, ..)| (*g, *v) == (group, version));
+    state.map_or(CUSTOM, |&(_, _, group, version)| Priority { group, version })
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_group_that_is_built_in_has_a_place() {
+    fn every_built_in_group_has_a_priority() {
         for (group, version) in Table::builtin().group_versions() {
             assert_ne!(default(group, version), CUSTOM, "{group}/{version}");
         }

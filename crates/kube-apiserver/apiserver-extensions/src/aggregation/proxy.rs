@@ -21,10 +21,10 @@ const REDIRECTED: &str = "the backend attempted to redirect this request, which 
 
 /// Returns a 503 with upstream's plain text message.
 fn unavailable(why: &str) -> Reply {
-    refused(StatusCode::SERVICE_UNAVAILABLE, why)
+    error_reply(StatusCode::SERVICE_UNAVAILABLE, why)
 }
 
-fn refused(code: StatusCode, why: &str) -> Reply {
+fn error_reply(code: StatusCode, why: &str) -> Reply {
     let no_sniffing = HeaderValue::from_static("nosniff");
     Reply::text(code, format!("{why}\n")).with(header::X_CONTENT_TYPE_OPTIONS, no_sniffing)
 }
@@ -37,33 +37,37 @@ pub async fn forward(
     request: &mut Request,
 ) -> Result<Reply, ApiError> {
     check_path(&request.info)?;
-    if let Some(converted) = remote.known().converted.as_ref().filter(|_| request.info.path.starts_with("/openapi/")) {
-        return Ok(etag::document(request, converted, request.query.filled("hash")));
+    if let Some(converted) = remote.state().converted.as_ref().filter(|_| request.info.path.starts_with("/openapi/")) {
+        return Ok(etag::document(request, converted, request.query.non_empty("hash")));
     }
     let of = &remote.service;
-    if !remote.known().available {
+    if !remote.state().available {
         return Ok(unavailable("service unavailable"));
     }
     let Ok(addresses) = service_resolver::resolve_all(listers, &of.namespace, &of.name, of.port) else {
         return Ok(unavailable("service unavailable"));
     };
-    let places = addresses.into_iter().take(MAX_TRIES).map(|address| remote.destination(address));
-    let places = match places.collect::<Result<Vec<_>, _>>() {
-        Ok(places) => places,
-        Err(why) => return Ok(refused(StatusCode::INTERNAL_SERVER_ERROR, &why)),
+    let targets = addresses.into_iter().take(MAX_TRIES).map(|address| remote.destination(address));
+    let targets = match targets.collect::<Result<Vec<_>, _>>() {
+        Ok(targets) => targets,
+        Err(why) => return Ok(error_reply(StatusCode::INTERNAL_SERVER_ERROR, &why)),
     };
-    relay(backend, &places, request).await
+    relay(backend, &targets, request).await
 }
 
-/// Sends the request to one of `places`, which must not be empty, on behalf of its user.
-pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
-    identity::put(&mut request.headers, &request.user)?;
+/// Sends the request to one of `targets`, which must not be empty, on behalf of its user.
+pub(super) async fn relay(
+    backend: &Backend,
+    targets: &[Destination],
+    request: &mut Request,
+) -> Result<Reply, ApiError> {
+    identity::set_headers(&mut request.headers, &request.user)?;
     request.headers.insert("audit-id", request.audit_id.clone());
-    let answered = send_with_retries(backend, places, request).await;
+    let answered = send_with_retries(backend, targets, request).await;
     let mut reply = match answered {
         // Reject redirects, because clients would follow them with their credentials.
         Ok(reply) if redirects(&reply) => {
-            return Ok(refused(StatusCode::BAD_GATEWAY, REDIRECTED));
+            return Ok(error_reply(StatusCode::BAD_GATEWAY, REDIRECTED));
         }
         Ok(reply) => reply,
         Err(error) if error.code() == 500 => {
@@ -79,11 +83,11 @@ pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &m
 /// Sends the request. An endpoint may just have gone away, so reads are retried on the next one.
 async fn send_with_retries(
     backend: &Backend,
-    places: &[Destination],
+    targets: &[Destination],
     request: &mut Request,
 ) -> Result<Reply, ApiError> {
     let path = request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let (last, others) = places.split_last().expect("a service without endpoints is an error");
+    let (last, others) = targets.split_last().expect("a service without endpoints is an error");
     if request.headers.contains_key(header::UPGRADE) {
         return proxy::tunnel(backend, last, &path, request).await;
     }
@@ -117,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_leads_elsewhere_is_a_redirect() {
+    fn redirects_are_recognized() {
         let located = |code| Reply::text(code, "").with(header::LOCATION, HeaderValue::from_static("/a"));
         let replies =
             [located(StatusCode::FOUND), located(StatusCode::CREATED), Reply::text(StatusCode::NOT_MODIFIED, "")];

@@ -22,10 +22,10 @@ pub struct Remote {
     pub group: String,
     pub version: String,
     pub service: Reference,
-    described: (Option<String>, APIServiceSpec),
+    uid_and_spec: (Option<String>, APIServiceSpec),
     /// The TLS configuration and the expected server name, or why the APIService does not yield them.
     trust: Result<(Arc<ClientConfig>, ServerName<'static>), String>,
-    known: ArcSwap<RemoteState>,
+    state: ArcSwap<RemoteState>,
     /// Whether the last attempt to read its resources succeeded. That does not depend on the availability check.
     is_current: AtomicBool,
 }
@@ -58,32 +58,32 @@ impl Remote {
             name: object.metadata.name.clone().unwrap_or_default(),
             group: spec.group.clone().unwrap_or_default(),
             version: spec.version.clone().unwrap_or_default(),
-            trust: trust(&spec, &service, identity),
+            trust: tls_config(&spec, &service, identity),
             service,
-            described: (object.metadata.uid.clone(), spec),
-            known: ArcSwap::from_pointee(RemoteState { available, ..RemoteState::default() }),
+            uid_and_spec: (object.metadata.uid.clone(), spec),
+            state: ArcSwap::from_pointee(RemoteState { available, ..RemoteState::default() }),
             is_current: AtomicBool::new(false),
         })
     }
 
     /// Returns whether the APIService has the same UID and spec as when this was created.
     pub fn is_of(&self, object: &APIService) -> bool {
-        self.described.0 == object.metadata.uid && Some(&self.described.1) == object.spec.as_ref()
+        self.uid_and_spec.0 == object.metadata.uid && Some(&self.uid_and_spec.1) == object.spec.as_ref()
     }
 
-    pub fn known(&self) -> Arc<RemoteState> {
-        self.known.load_full()
+    pub fn state(&self) -> Arc<RemoteState> {
+        self.state.load_full()
     }
 
-    pub fn learn(&self, known: RemoteState) {
-        self.learn_discovery(known.available && known.resources.is_some(), known);
+    pub fn set_state(&self, state: RemoteState) {
+        self.set_discovery_state(state.available && state.resources.is_some(), state);
     }
 
-    /// Like [`Self::learn`], for resources that may be current although the server is not available.
-    pub(super) fn learn_discovery(&self, is_current: bool, known: RemoteState) {
-        // First, because cached discovery documents are renewed when `known` changes.
+    /// Like [`Self::set_state`], for resources that may be current although the server is not available.
+    pub(super) fn set_discovery_state(&self, is_current: bool, state: RemoteState) {
+        // First, because cached discovery documents are renewed when `state` changes.
         self.is_current.store(is_current, Ordering::SeqCst);
-        self.known.store(Arc::new(known));
+        self.state.store(Arc::new(state));
     }
 
     pub(super) fn is_current(&self) -> bool {
@@ -97,7 +97,7 @@ impl Remote {
     }
 }
 
-fn trust(
+fn tls_config(
     spec: &APIServiceSpec,
     service: &Reference,
     identity: Option<Arc<ReloadingCert>>,

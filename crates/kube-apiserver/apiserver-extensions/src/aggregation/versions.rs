@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn which_requests_are_for_others() {
+    fn finds_the_requests_for_aggregated_servers() {
         let object = json!({"spec": {"group": "m.io", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1,
             "insecureSkipTLSVerify": true, "service": {"namespace": "n", "name": "s"}}});
         let object: APIService = serde_json::from_value(object).expect("an APIService");

@@ -20,18 +20,18 @@ use schema::openapi::AggregatedSpec;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::availability::{self, Finding};
+use super::availability::{self, Availability};
 use super::remote::{Remote, RemoteState};
 use super::{AggregationContext, GROUP, PATH, PLURAL, discovery, identity, proxy};
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The first retry delay for a server that does not respond. It doubles up to the polling interval.
 const RETRY: Duration = Duration::from_millis(250);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A Service may have several endpoints, and one that responds is enough.
 const ATTEMPTS: usize = 3;
 /// The size limit of another server's documents, which are held in memory.
-const MAX_DOCUMENT: usize = 16 << 20;
+const MAX_DOCUMENT_BYTES: usize = 16 << 20;
 
 /// Runs until it is aborted.
 pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
@@ -44,20 +44,20 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
         let endpoints = check_endpoints(&*api, &remote);
         // Changes of other Services wake this task too.
         if last.as_ref() != Some(&endpoints) || Instant::now() >= due {
-            let (finding, has_answered) = match &endpoints.0 {
-                Some(service_failure) => (silent(&remote, service_failure.clone()), false),
-                None => ask(&*api, &remote).await,
+            let (availability, has_answered) = match &endpoints.0 {
+                Some(service_failure) => (mark_unavailable(&remote, service_failure.clone()), false),
+                None => probe(&*api, &remote).await,
             };
             let pause = if has_answered || endpoints.0.is_some() { INTERVAL } else { retry };
             retry = if has_answered { RETRY } else { (retry * 2).min(INTERVAL) };
             due = Instant::now() + pause;
             last = Some(endpoints);
-            if let Err(error) = write_condition(&*api, &remote, &finding).await {
+            if let Err(error) = write_condition(&*api, &remote, &availability).await {
                 tracing::warn!(name = remote.name, %error, "failed to update the Available condition of APIService");
                 due = Instant::now() + RETRY;
             }
-            if finding.available && remote.known().openapi_v2.is_none() {
-                learn_openapi_v2(&*api, &remote).await;
+            if availability.available && remote.state().openapi_v2.is_none() {
+                refresh_openapi_v2(&*api, &remote).await;
             }
         }
         tokio::select! {
@@ -69,7 +69,7 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
 }
 
 /// Returns why the Service cannot be reached, if it cannot, and its endpoints.
-fn check_endpoints(api: &dyn AggregationContext, remote: &Remote) -> (Option<Finding>, Vec<ServiceAddress>) {
+fn check_endpoints(api: &dyn AggregationContext, remote: &Remote) -> (Option<Availability>, Vec<ServiceAddress>) {
     let of = &remote.service;
     let service = api.cached("services/specs").get(&format!("{}/{}", of.namespace, of.name)).map(|entry| entry.value());
     let slices = service_resolver::slices(api, &of.namespace, &of.name);
@@ -77,45 +77,45 @@ fn check_endpoints(api: &dyn AggregationContext, remote: &Remote) -> (Option<Fin
     (availability::service_failure(of, service.as_ref(), &slices), ready)
 }
 
-fn silent(remote: &Remote, finding: Finding) -> Finding {
-    remote.learn(RemoteState { available: false, ..(*remote.known()).clone() });
-    finding
+fn mark_unavailable(remote: &Remote, availability: Availability) -> Availability {
+    remote.set_state(RemoteState { available: false, ..(*remote.state()).clone() });
+    availability
 }
 
 /// Checks the server and fetches its documents. Also returns whether all requests were answered.
-async fn ask(api: &dyn AggregationContext, remote: &Remote) -> (Finding, bool) {
-    let mut failure = Unfetched::Failed(String::new());
+async fn probe(api: &dyn AggregationContext, remote: &Remote) -> (Availability, bool) {
+    let mut failure = FetchError::Failed(String::new());
     for _ in 0..ATTEMPTS {
         match fetch_body(api, remote, &discovery::path(&remote.group, &remote.version), JSON).await {
             Ok(listed) => {
                 let resources = resources(api, remote, &listed).await;
                 let is_discovered = resources.is_some();
-                let (documents, known) = (fetch(api, remote, "/openapi/v3").await, remote.known());
+                let (documents, state) = (fetch(api, remote, "/openapi/v3").await, remote.state());
                 let (openapi, has_answered) = match documents {
                     Ok(index) => (discovery::document(&index, &remote.group, &remote.version), true),
-                    Err(Unfetched::Refused(_)) => (None, true),
+                    Err(FetchError::Refused(_)) => (None, true),
                     // A server that has just started may take long to make its documents.
-                    Err(Unfetched::ServerError(_) | Unfetched::Failed(_)) => (known.openapi.clone(), false),
+                    Err(FetchError::ServerError(_) | FetchError::Failed(_)) => (state.openapi.clone(), false),
                 };
                 // The v2 document is large, so it is assumed unchanged if the resources and the v3 hash are.
-                let is_same = known.available && known.resources == resources && known.openapi == openapi;
-                let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
-                let converted = known.converted.clone().filter(|_| openapi.is_none());
-                remote.learn(RemoteState { available: true, resources, openapi, openapi_v2, converted });
-                return (Finding::passed(), has_answered && is_discovered);
+                let is_same = state.available && state.resources == resources && state.openapi == openapi;
+                let openapi_v2 = state.openapi_v2.clone().filter(|_| is_same);
+                let converted = state.converted.clone().filter(|_| openapi.is_none());
+                remote.set_state(RemoteState { available: true, resources, openapi, openapi_v2, converted });
+                return (Availability::passed(), has_answered && is_discovered);
             }
             Err(error) => failure = error,
         }
     }
-    let finding = Finding::failed("FailedDiscoveryCheck", failure.to_string());
+    let availability = Availability::failed("FailedDiscoveryCheck", failure.to_string());
     // A server that responds to the check with an error may still list its resources.
-    if !matches!(failure, Unfetched::Failed(_))
+    if !matches!(failure, FetchError::Failed(_))
         && let resources @ Some(_) = aggregated_resources(api, remote).await
     {
-        remote.learn_discovery(true, RemoteState { available: false, resources, ..(*remote.known()).clone() });
-        return (finding, false);
+        remote.set_discovery_state(true, RemoteState { available: false, resources, ..(*remote.state()).clone() });
+        return (availability, false);
     }
-    (silent(remote, finding), false)
+    (mark_unavailable(remote, availability), false)
 }
 
 /// Reads the resources from the response of the group version, or else from the server's aggregated discovery.
@@ -134,7 +134,7 @@ async fn aggregated_resources(api: &dyn AggregationContext, remote: &Remote) -> 
     discovery::aggregated_resources(&serde_json::from_slice(&body.ok()?).ok()?, &remote.group, &remote.version)
 }
 
-async fn learn_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
+async fn refresh_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
     let document = match fetch(api, remote, "/openapi/v2").await {
         Ok(document) => document,
         Err(why) => return tracing::debug!(name = remote.name, %why, "failed to fetch OpenAPI v2 of APIService"),
@@ -146,13 +146,13 @@ async fn learn_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
         );
         AggregatedSpec::default()
     });
-    let known = remote.known();
-    let converted = known.openapi.is_none().then(|| part.v3()).flatten().map(Document::new);
-    remote.learn(RemoteState { openapi_v2: Some(part.into()), converted, ..(*known).clone() });
+    let state = remote.state();
+    let converted = state.openapi.is_none().then(|| part.v3()).flatten().map(Document::new);
+    remote.set_state(RemoteState { openapi_v2: Some(part.into()), converted, ..(*state).clone() });
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Unfetched {
+enum FetchError {
     /// The server has responded that it has no such document, or denies access to it.
     #[error("{0}")]
     Refused(String),
@@ -163,9 +163,9 @@ enum Unfetched {
     Failed(String),
 }
 
-async fn fetch(api: &dyn AggregationContext, remote: &Remote, path: &str) -> Result<Value, Unfetched> {
+async fn fetch(api: &dyn AggregationContext, remote: &Remote, path: &str) -> Result<Value, FetchError> {
     let body = fetch_body(api, remote, path, JSON).await?;
-    serde_json::from_slice(&body).map_err(|error| Unfetched::Refused(format!("invalid response from {path}: {error}")))
+    serde_json::from_slice(&body).map_err(|error| FetchError::Refused(format!("invalid response from {path}: {error}")))
 }
 
 async fn fetch_body(
@@ -173,13 +173,14 @@ async fn fetch_body(
     remote: &Remote,
     path: &str,
     accept: &'static str,
-) -> Result<Bytes, Unfetched> {
+) -> Result<Bytes, FetchError> {
     let of = &remote.service;
     let addresses = service_resolver::resolve_all(api, &of.namespace, &of.name, of.port);
-    let mut failure = Unfetched::Failed(String::new());
-    for address in addresses.map_err(|error| Unfetched::Failed(error.to_string()))?.into_iter().take(proxy::MAX_TRIES) {
+    let mut failure = FetchError::Failed(String::new());
+    for address in addresses.map_err(|error| FetchError::Failed(error.to_string()))?.into_iter().take(proxy::MAX_TRIES)
+    {
         match fetch_at(api, remote, address, path, accept).await {
-            Err(error @ (Unfetched::ServerError(_) | Unfetched::Failed(_))) => failure = error,
+            Err(error @ (FetchError::ServerError(_) | FetchError::Failed(_))) => failure = error,
             answered => return answered,
         }
     }
@@ -192,18 +193,18 @@ async fn fetch_at(
     address: ServiceAddress,
     path: &str,
     accept: &'static str,
-) -> Result<Bytes, Unfetched> {
+) -> Result<Bytes, FetchError> {
     let url = format!("https://{}:{}{path}", address.0, address.1);
     let words = |why: &str| format!("failing or missing response from {url}: {why}");
-    let to = remote.destination(address).map_err(Unfetched::Failed)?;
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, get(api, &to, path, accept)).await;
+    let to = remote.destination(address).map_err(FetchError::Failed)?;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, get(api, &to, path, accept)).await;
     match answer.unwrap_or_else(|_| Err("timed out".to_owned())) {
         Ok((code, _)) if !code.is_success() => {
             let why = words(&format!("bad status from {url}: {}", code.as_u16()));
-            Err(if code.is_server_error() { Unfetched::ServerError(why) } else { Unfetched::Refused(why) })
+            Err(if code.is_server_error() { FetchError::ServerError(why) } else { FetchError::Refused(why) })
         }
         Ok((_, body)) => Ok(body),
-        Err(why) => Err(Unfetched::Failed(words(&why))),
+        Err(why) => Err(FetchError::Failed(words(&why))),
     }
 }
 
@@ -219,26 +220,28 @@ async fn get(
     request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static(accept));
     // Use `system:masters`, so that the other server always allows discovery.
     let user = User { name: "system:kube-aggregator".to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
-    identity::put(request.headers_mut(), &user).map_err(|e| e.to_string())?;
+    identity::set_headers(request.headers_mut(), &user).map_err(|e| e.to_string())?;
     let (head, body) = api.backend().send(to, request).await.map_err(|e| e.to_string())?.into_parts();
-    let body = Limited::new(body, MAX_DOCUMENT).collect().await.map_err(|e| e.to_string())?;
+    let body = Limited::new(body, MAX_DOCUMENT_BYTES).collect().await.map_err(|e| e.to_string())?;
     Ok((head.status, body.to_bytes()))
 }
 
 async fn write_condition(
     api: &dyn AggregationContext,
     remote: &Remote,
-    finding: &Finding,
+    availability: &Availability,
 ) -> Result<(), api::ApiError> {
     let object = api.cached(PATH).get(&remote.name).map(|entry| entry.value());
-    if object.is_none_or(|object| availability::has_condition(&object, finding)) {
+    if object.is_none_or(|object| availability::has_condition(&object, availability)) {
         return Ok(());
     }
-    if !finding.available {
-        api.record_unavailable(&remote.name, finding.reason);
+    if !availability.available {
+        api.record_unavailable(&remote.name, availability.reason);
     }
     let kind = api.kind(GROUP, "v1", PLURAL);
     let now = Timestamp::now();
-    loopback::change(api, kind, "", &remote.name, Rules::Status, &|old| availability::with_condition(old, finding, now))
-        .await
+    loopback::change(api, kind, "", &remote.name, Rules::Status, &|old| {
+        availability::with_condition(old, availability, now)
+    })
+    .await
 }

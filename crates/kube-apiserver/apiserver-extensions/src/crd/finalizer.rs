@@ -8,7 +8,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::Cus
 use api::table::Resource;
 use apiserver_model::catalog::{Kind, Strategy};
 use apiserver_model::options::Deletion;
-use apiserver_rest::write::crd::{CLEANUP, set_terminating};
+use apiserver_rest::write::crd::{CLEANUP_FINALIZER, set_terminating};
 use apiserver_rest::write::loopback;
 use apiserver_rest::write::update::Rules;
 use apiserver_storage::cache::Entry;
@@ -22,7 +22,8 @@ const RETRY: Duration = Duration::from_secs(1);
 
 pub fn is_due(definition: &CustomResourceDefinition) -> bool {
     let finalizers = definition.metadata.finalizers.as_deref().unwrap_or_default();
-    definition.metadata.deletion_timestamp.is_some() && finalizers.iter().any(|finalizer| finalizer == CLEANUP)
+    definition.metadata.deletion_timestamp.is_some()
+        && finalizers.iter().any(|finalizer| finalizer == CLEANUP_FINALIZER)
 }
 
 /// Deletes the custom resources until none is left, then removes the finalizer.
@@ -42,31 +43,31 @@ async fn attempt(
     definition: &CustomResourceDefinition,
     defined: Option<&CrdKinds>,
 ) -> Result<(), ApiError> {
-    let begun = ("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress");
-    change(api, definition, "status", Rules::Status, &|old| noted(old, begun)).await?;
+    let start = ("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress");
+    change(api, definition, "status", Rules::Status, &|old| with_terminating_condition(old, start)).await?;
     if let Some(defined) = defined {
-        empty(api, definition, defined).await?;
+        delete_all_objects(api, definition, defined).await?;
     }
     let done = ("False", "InstanceDeletionCompleted", "removed all instances");
-    change(api, definition, "status", Rules::Status, &|old| noted(old, done)).await?;
+    change(api, definition, "status", Rules::Status, &|old| with_terminating_condition(old, done)).await?;
     change(api, definition, "", Rules::Main, &|old| {
         let mut new = old.clone();
         if let Some(list) = new["metadata"]["finalizers"].as_array_mut() {
-            list.retain(|finalizer| finalizer != CLEANUP);
+            list.retain(|finalizer| finalizer != CLEANUP_FINALIZER);
         }
         new
     })
     .await
 }
 
-fn noted(old: &Value, condition: (&str, &str, &str)) -> Value {
+fn with_terminating_condition(old: &Value, condition: (&str, &str, &str)) -> Value {
     let mut new = old.clone();
     set_terminating(&mut new, condition, Timestamp::now());
     new
 }
 
 /// Deletes all objects, and waits for those with finalizers to be removed.
-async fn empty(
+async fn delete_all_objects(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
     defined: &CrdKinds,
@@ -78,7 +79,7 @@ async fn empty(
         if !still_exists(api, definition) {
             return Ok(());
         }
-        close(api, &kind);
+        reject_creates(api, &kind);
         // This includes creates that were accepted just before the CRD began terminating.
         api.caches().fresh().await?;
         let left = cache.in_namespace_checked("")?;
@@ -111,7 +112,7 @@ fn still_exists(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }:
 }
 
 /// Rejects further creates in all versions of the kind.
-pub fn close(api: &dyn CrdContext, kind: &Kind) {
+pub fn reject_creates(api: &dyn CrdContext, kind: &Kind) {
     let catalog = api.catalog();
     let same = |row: &&Arc<Resource>| row.group == kind.row.group && row.plural == kind.row.plural;
     let rows = catalog.table.rows().iter().filter(same);

@@ -1,4 +1,4 @@
-//! From a CustomResourceDefinition to rows of the resource table.
+//! Builds the kinds of a CRD, and their rows in the resource table.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -26,11 +26,11 @@ pub struct CrdKinds {
     /// Webhooks, policies and `managedFields` may still refer to these versions.
     pub unserved: Vec<Arc<Kind>>,
     /// The errors of unserved versions whose schemas could not be compiled.
-    pub faults: Vec<Unusable>,
+    pub version_errors: Vec<CrdError>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Unusable {
+pub enum CrdError {
     #[error("no version is marked as storage version")]
     NoStorage,
     #[error("invalid schema in version {version}: {error}")]
@@ -44,19 +44,19 @@ pub enum Unusable {
 impl CrdKinds {
     /// Compiles all schemas at once. Tests compare [`Self::deferred`] with it.
     #[cfg(test)]
-    pub fn new(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
+    pub fn new(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
         Self::build(definition, compiled_kind)
     }
 
     /// Builds the kinds, keeping their schemas compressed until they are used. The rows hold none.
-    pub(crate) fn deferred(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
+    pub(crate) fn deferred(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
         Self::build(definition, deferred_kind)
     }
 
-    fn build(definition: &CustomResourceDefinition, kind: MakeKind) -> Result<Self, Unusable> {
+    fn build(definition: &CustomResourceDefinition, kind: MakeKind) -> Result<Self, CrdError> {
         let versions = &definition.spec.versions;
-        let storage = versions.iter().find(|version| version.storage).ok_or(Unusable::NoStorage)?;
-        let converter = Converter::of(definition).map_err(Unusable::Conversion)?.map(Arc::new);
+        let storage = versions.iter().find(|version| version.storage).ok_or(CrdError::NoStorage)?;
+        let converter = Converter::of(definition).map_err(CrdError::Conversion)?.map(Arc::new);
         let stored = Arc::new(kind(definition, storage, None, converter.clone())?);
         let made = |version: &CustomResourceDefinitionVersion| {
             if version.storage {
@@ -65,15 +65,15 @@ impl CrdKinds {
             kind(definition, version, Some(stored.clone()), converter.clone()).map(Arc::new)
         };
         let served: Vec<_> = versions.iter().filter(|version| version.served).map(made).collect::<Result<_, _>>()?;
-        let (mut unserved, mut faults) = (Vec::new(), Vec::new());
+        let (mut unserved, mut version_errors) = (Vec::new(), Vec::new());
         for version in versions.iter().filter(|version| !version.served) {
             unserved.push(made(version).or_else(|fault| {
-                faults.push(fault);
+                version_errors.push(fault);
                 made(&schemaless(version))
             })?);
         }
         Kind::link_versions(&[&served[..], &unserved].concat());
-        Ok(Self { stored, served, unserved, faults })
+        Ok(Self { stored, served, unserved, version_errors })
     }
 }
 
@@ -91,17 +91,17 @@ type MakeKind = fn(
     &CustomResourceDefinitionVersion,
     Option<Arc<Kind>>,
     Option<Arc<Converter>>,
-) -> Result<Kind, Unusable>;
+) -> Result<Kind, CrdError>;
 
 fn deferred_kind(
     definition: &CustomResourceDefinition,
     version: &CustomResourceDefinitionVersion,
-    kept: Option<Arc<Kind>>,
+    stored_as: Option<Arc<Kind>>,
     converter: Option<Arc<Converter>>,
-) -> Result<Kind, Unusable> {
+) -> Result<Kind, CrdError> {
     let spec = &definition.spec;
     let Some(schema) = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()) else {
-        return compiled_kind(definition, version, kept, converter);
+        return compiled_kind(definition, version, stored_as, converter);
     };
     let (packed, preserves) = (PackedSchema::new(schema), spec.preserve_unknown_fields == Some(true));
     let source = packed.clone();
@@ -115,27 +115,27 @@ fn deferred_kind(
     let unpruned = preserves.then(&load);
     let gvk = Gvk::new(&spec.group, &version.name, &spec.names.kind);
     let custom = Custom::deferred(gvk, unpruned.as_ref().unwrap_or(schema), load)
-        .map_err(|error| Unusable::Schema { version: version.name.clone(), error })?;
+        .map_err(|error| CrdError::Schema { version: version.name.clone(), error })?;
     let row =
-        row(definition, version, None).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
-    Ok(Kind::custom(row, Arc::new(custom), kept, converter).with_schema(packed))
+        row(definition, version, None).map_err(|error| CrdError::Path { version: version.name.clone(), error })?;
+    Ok(Kind::custom(row, Arc::new(custom), stored_as, converter).with_schema(packed))
 }
 
 fn compiled_kind(
     definition: &CustomResourceDefinition,
     version: &CustomResourceDefinitionVersion,
-    kept: Option<Arc<Kind>>,
+    stored_as: Option<Arc<Kind>>,
     converter: Option<Arc<Converter>>,
-) -> Result<Kind, Unusable> {
+) -> Result<Kind, CrdError> {
     let spec = &definition.spec;
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
     let mut unpruned = (spec.preserve_unknown_fields == Some(true)).then(|| schema.cloned().unwrap_or_default());
     unpruned.iter_mut().for_each(preserve_all);
     let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), unpruned.as_ref().or(schema))
-        .map_err(|error| Unusable::Schema { version: version.name.clone(), error })?;
+        .map_err(|error| CrdError::Schema { version: version.name.clone(), error })?;
     let row =
-        row(definition, version, schema).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
-    Ok(Kind::custom(row, Arc::new(custom), kept, converter))
+        row(definition, version, schema).map_err(|error| CrdError::Path { version: version.name.clone(), error })?;
+    Ok(Kind::custom(row, Arc::new(custom), stored_as, converter))
 }
 
 /// Turns off pruning in a schema. CRDs created as v1beta1 do not prune by default and need no schema, and old clusters
@@ -223,8 +223,10 @@ fn field_name(field: &SelectableField) -> Text {
 fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Option<Text> {
     let (group, kind) = (&definition.spec.group, &definition.spec.names.kind);
     let current = definition.spec.versions.iter().filter(|other| other.served && other.deprecated != Some(true));
-    let newest =
-        current.map(|other| &other.name).max_by_key(|name| age(name)).filter(|name| age(name) > age(&version.name));
+    let newest = current
+        .map(|other| &other.name)
+        .max_by_key(|name| version_rank(name))
+        .filter(|name| version_rank(name) > version_rank(&version.name));
     let advice = newest.map(|name| format!("; use {group}/{name} {kind}")).unwrap_or_default();
     let usual = || format!("{group}/{} {kind} is deprecated{advice}", version.name);
     let warning = version.deprecation_warning.clone();
@@ -234,11 +236,11 @@ fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDef
 /// The discovery order: groups by name, and within a group the newest stable version, then beta, alpha and unnumbered
 /// ones.
 pub fn order(row: &Resource) -> (Text, Reverse<(u8, u64, u64)>, Text, Text) {
-    (row.group.clone(), Reverse(age(&row.version)), row.version.clone(), row.plural.clone())
+    (row.group.clone(), Reverse(version_rank(&row.version)), row.version.clone(), row.plural.clone())
 }
 
 /// Returns a version's stability and its numbers, for sorting.
-pub fn age(version: &str) -> (u8, u64, u64) {
+pub fn version_rank(version: &str) -> (u8, u64, u64) {
     let parsed = || {
         let rest = version.strip_prefix('v')?;
         let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
@@ -268,7 +270,7 @@ mod tests {
     #[test]
     fn versions_by_their_maturity() {
         let mut versions = ["foo1", "v1alpha1", "v10", "v2beta2", "v2", "v11beta2", "v1", "v2beta10", "v10beta"];
-        versions.sort_by_key(|version| (Reverse(age(version)), *version));
+        versions.sort_by_key(|version| (Reverse(version_rank(version)), *version));
         assert_eq!(versions, ["v10", "v2", "v1", "v11beta2", "v2beta10", "v2beta2", "v1alpha1", "foo1", "v10beta"]);
     }
 
@@ -282,7 +284,7 @@ mod tests {
         let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "versions": versions});
         let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
         let defined = CrdKinds::deferred(&definition).expect("v2 can be served");
-        assert!(matches!(&defined.faults[..], [Unusable::Schema { version, .. }] if version == "v1"));
+        assert!(matches!(&defined.version_errors[..], [CrdError::Schema { version, .. }] if version == "v1"));
         let catalog = Catalog::builtin().with(&defined.served, &defined.unserved);
         let shown = catalog.versions(&defined.stored)[0].served(json!({"a": "b"}));
         assert_eq!(shown, json!({"apiVersion": "a.io/v1", "kind": "X", "a": "b"}));
@@ -299,7 +301,10 @@ mod tests {
             json!({"group": "a.io", "names": names("taken"), "versions": [version("v1", false), version("v2", true)]});
         let definition = json!({"spec": spec, "status": {"acceptedNames": names("x")}});
         let defined = CrdKinds::deferred(&serde_json::from_value(definition).expect("a definition")).expect("usable");
-        assert_eq!(defined.stored.refreshed(&json!({"apiVersion": "a.io/v1"})).expect("it changes")["a"], "v1");
+        assert_eq!(
+            defined.stored.apply_current_schema(&json!({"apiVersion": "a.io/v1"})).expect("it changes")["a"],
+            "v1"
+        );
         assert_eq!(defined.stored.row.plural, "taken");
         assert_eq!(defined.stored.row.short_names, ["x"]);
         assert_eq!(defined.served[0].row.deprecated.as_deref(), Some("a.io/v1 X is deprecated; use a.io/v2 X"));
@@ -314,7 +319,7 @@ mod tests {
             let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
             let stored = json!({"apiVersion": "a.io/v1", "kind": "X", "a": [{"b": {"c": 1}}], "d": 2});
             for build in [CrdKinds::new, CrdKinds::deferred] {
-                assert_eq!(build(&definition).expect("usable").stored.refreshed(&stored), None);
+                assert_eq!(build(&definition).expect("usable").stored.apply_current_schema(&stored), None);
             }
         }
     }

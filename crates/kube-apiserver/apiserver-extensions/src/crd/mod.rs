@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-pub use self::kinds::{CrdKinds, age};
+pub use self::kinds::{CrdKinds, version_rank};
 pub use self::summaries::CrdSummaries;
 
 pub const PATH: &str = "apiextensions.k8s.io/customresourcedefinitions";
@@ -53,7 +53,7 @@ pub trait CrdContext: WriteContext {
 /// Runs until stopped. Signals `served` once all CRDs that existed at the start are served.
 pub async fn run(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: CancellationToken) {
     let mut changed = api.cached(PATH).subscribe();
-    let mut keeper = Controller {
+    let mut controller = Controller {
         api,
         summaries: CrdSummaries::default(),
         groups: BTreeMap::new(),
@@ -64,18 +64,18 @@ pub async fn run(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: Ca
     let mut served = Some(served);
     loop {
         changed.borrow_and_update();
-        let settled = keeper.settle().await;
-        if let Some(served) = served.take_if(|_| keeper.api.has_loaded_crds()) {
+        let result = controller.reconcile().await;
+        if let Some(served) = served.take_if(|_| controller.api.has_loaded_crds()) {
             // The receiver is gone if the server is stopping.
             let _ = served.send(());
         }
-        if let Err(error) = &settled {
+        if let Err(error) = &result {
             tracing::warn!(%error, "failed to reconcile CustomResourceDefinitions");
         }
         tokio::select! {
             () = stop.cancelled() => return,
             seen = changed.changed() => if seen.is_err() { return },
-            () = tokio::time::sleep(RETRY), if settled.is_err() => {}
+            () = tokio::time::sleep(RETRY), if result.is_err() => {}
         }
     }
 }
@@ -114,7 +114,7 @@ struct Plan {
 }
 
 impl Controller {
-    async fn settle(&mut self) -> Result<(), ApiError> {
+    async fn reconcile(&mut self) -> Result<(), ApiError> {
         let revision = self.api.cached(PATH).revision();
         self.pending.extend(self.summaries.update(self.api.cached(PATH).handles()));
         let (now, mut plans) = (Timestamp::now(), Vec::new());
@@ -128,7 +128,7 @@ impl Controller {
         for (name, plan) in &plans {
             let deleted = plan.definitions.iter().filter(|definition| definition.metadata.deletion_timestamp.is_some());
             for kinds in deleted.filter_map(|definition| self.groups[name].defined.get(&identity(definition))) {
-                finalizer::close(&*self.api, &kinds.stored);
+                finalizer::reject_creates(&*self.api, &kinds.stored);
             }
         }
         self.api.report_served(revision);
@@ -137,7 +137,7 @@ impl Controller {
             let mut written = Ok(());
             for (definition, seen) in changed.into_iter().map(|(at, seen)| (&definitions[at], seen)) {
                 if let Some(status) = &definition.status {
-                    written = written.and(note(&*self.api, definition, seen, status).await);
+                    written = written.and(write_status(&*self.api, definition, seen, status).await);
                 }
             }
             self.remove(&name, &definitions);
@@ -253,7 +253,7 @@ impl Group {
                 if api.has_loaded_crds() {
                     blocking::run_blocking(|| defined.served.iter().for_each(|kind| kind.prepare_openapi()));
                 }
-                for error in &defined.faults {
+                for error in &defined.version_errors {
                     tracing::error!(
                         name,
                         %error,
@@ -289,7 +289,7 @@ fn identity(definition: &CustomResourceDefinition) -> Identity {
 }
 
 /// Writes the accepted names, and the conditions that differ from the `seen` status.
-async fn note(
+async fn write_status(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
     seen: Option<names::Status>,

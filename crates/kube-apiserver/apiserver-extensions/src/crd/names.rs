@@ -31,7 +31,7 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
         .filter(|other| other.spec.group == definition.spec.group && other.metadata.name != definition.metadata.name)
         .filter_map(|other| other.status.as_ref()?.accepted_names.as_ref())
         .collect();
-    let (names, conflict) = take(wanted, before.accepted_names.clone().unwrap_or_default(), &others);
+    let (names, conflict) = accept_names(wanted, before.accepted_names.clone().unwrap_or_default(), &others);
     let mut after = Status { accepted_names: Some(names), ..before.clone() };
     let conditions = after.conditions.get_or_insert_default();
     let accepted = match conflict.clone() {
@@ -58,7 +58,7 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
 
 /// Returns the names that it `had`, updated with the wanted ones that are free. Also returns the reason and message of
 /// the last conflict.
-fn take(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'static str, String)>) {
+fn accept_names(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'static str, String)>) {
     let resources = others
         .iter()
         .flat_map(|names| [&names.plural].into_iter().chain(&names.singular).chain(names.short_names.iter().flatten()));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_gets_the_name() {
+    fn the_first_crd_gets_a_contested_name() {
         let now = "2026-01-01T00:00:00Z".parse().expect("a time");
         let mut first = definition("1", "foos", "Foo");
         let status = plan(&first, from_ref(&first), now).expect("a new status");
@@ -153,7 +153,7 @@ mod tests {
             short_names: Some(range.map(|n| format!("s{n}")).collect()),
             ..Names::default()
         };
-        let (_, conflict) = take(&names(0..80_001), Names::default(), &[&names(80_000..160_000)]);
+        let (_, conflict) = accept_names(&names(0..80_001), Names::default(), &[&names(80_000..160_000)]);
         assert_eq!(conflict, Some(("ShortNamesConflict", r#""s80000" is already in use"#.to_owned())));
     }
 }

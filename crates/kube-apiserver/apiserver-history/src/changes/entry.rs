@@ -65,7 +65,7 @@ impl<'a> StoredChange<'a> {
     }
 
     /// Notes what a record does, without keeping its body.
-    pub fn note(&mut self, record: &Record<'_>) {
+    pub fn add_without_body(&mut self, record: &Record<'_>) {
         self.is_deletion |= record.role == Role::BeforeDeletion;
     }
 
@@ -183,7 +183,7 @@ mod tests {
             let mut change = StoredChange::new(kind, "n", &author);
             change.add(author);
             for &(role, body) in states {
-                change.note(&record(role, body));
+                change.add_without_body(&record(role, body));
                 change.add(record(role, body));
             }
             change

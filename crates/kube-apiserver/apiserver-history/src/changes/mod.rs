@@ -42,7 +42,7 @@ pub async fn read(
     let (namespace, now) = (request.info.namespace.as_str(), Timestamp::now().as_second());
     let limit = positive(request, "limit")?.map_or(DEFAULT_LIMIT, |limit| (limit as usize).min(MAX_LIMIT));
     let cutoff = recorder.flags.cutoff(now).max(now - positive(request, "sinceSeconds")?.unwrap_or(now));
-    let shows_controllers = request.query.truthy("controllers");
+    let shows_controllers = request.query.boolean("controllers");
     let [excluded, namespaces] = ["exclude", "inNamespace"].map(|name| BTreeSet::from_iter(request.query.all(name)));
 
     listers.check_crds_loaded()?;
@@ -115,7 +115,7 @@ async fn may_read(authorizer: &Authorizer, request: &Request, kind: &Kind, names
             subresource: subresource.to_owned(),
             ..Attributes::resource(verb, &kind.row.group, &kind.row.plural, namespace, "")
         };
-        if !authorizer.ask(&request.user, &attributes).await.allowed {
+        if !authorizer.decide_async(&request.user, &attributes).await.allowed {
             return false;
         }
     }

@@ -97,7 +97,7 @@ pub async fn read<'a>(
                     let key = (record.revision, stream.resource, stream.namespace, record.name.to_owned());
                     let new = || StoredChange::new(&source.kind, stream.namespace, &record);
                     let change = scan.changes.entry(key).or_insert_with(new);
-                    change.note(&record);
+                    change.add_without_body(&record);
                     if shows_controllers || !change.is_by_component() {
                         bytes += record.body.len() + RECORD_OVERHEAD;
                         change.add(record);

@@ -16,7 +16,7 @@ use crate::webhook::{Endpoint, Users, WebhookTransport};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The size up to which objects are batched. The converted objects may be larger, and must fit into one response.
-const MAX_REVIEW: usize = 1 << 20;
+const MAX_REVIEW_BYTES: usize = 1 << 20;
 
 pub struct Converter {
     endpoint: Endpoint,
@@ -51,13 +51,14 @@ impl Converter {
                 let left = &objects[converted.len()..];
                 let texts = encode_batch(left);
                 let sent = &left[..texts.len()];
-                converted.extend(self.ask(api, row, sent, &texts).await.map_err(|failure| failure.of(&sent[0]))?);
+                converted
+                    .extend(self.call_webhook(api, row, sent, &texts).await.map_err(|failure| failure.of(&sent[0]))?);
             }
             Ok(converted)
         })
     }
 
-    async fn ask(
+    async fn call_webhook(
         &self,
         api: &dyn WebhookTransport,
         row: &Resource,
@@ -69,15 +70,15 @@ impl Converter {
         let review = format!(
             r#"{{"kind":"ConversionReview","apiVersion":"{review_version}","request":{{"uid":"{uid}","desiredAPIVersion":"{wanted}","objects":[{objects}]}}}}"#
         );
-        let answer = self.endpoint.post(api, &Users::default(), review.into_bytes(), TIMEOUT, None).await;
-        let answer = answer.map_err(|error| Failure::Failed(error.to_string()))?;
-        let converted = read(&answer, review_version, &uid).map_err(Failure::Failed)?;
+        let body = self.endpoint.post(api, &Users::default(), review.into_bytes(), TIMEOUT, None).await;
+        let body = body.map_err(|error| Failure::Failed(error.to_string()))?;
+        let converted = decode_response(&body, review_version, &uid).map_err(Failure::Failed)?;
         if converted.len() != sent.len() {
             return Err(Failure::Returned(format!("{} objects, expected {}", converted.len(), sent.len())));
         }
         let settled = sent.iter().zip(converted).enumerate().map(|(at, (before, after))| {
             let invalid = |why| Failure::Returned(format!("invalid converted object at index {at}: {why}"));
-            settle(before, after, &wanted).map_err(invalid)
+            restore_metadata(before, after, &wanted).map_err(invalid)
         });
         settled.collect()
     }
@@ -107,7 +108,7 @@ fn encode_batch(objects: &[Value]) -> Vec<String> {
     let fits = |text: &String| {
         let first = size == 0;
         size += text.len();
-        first || size <= MAX_REVIEW
+        first || size <= MAX_REVIEW_BYTES
     };
     objects.iter().map(Value::to_string).take_while(fits).collect()
 }
@@ -129,8 +130,8 @@ struct Response {
 }
 
 /// Validates the response to the request `uid`, and returns its objects.
-fn read(answer: &[u8], review_version: &str, uid: &str) -> Result<Vec<Value>, String> {
-    let review: Review = serde_json::from_slice(answer).map_err(|error| error.to_string())?;
+fn decode_response(body: &[u8], review_version: &str, uid: &str) -> Result<Vec<Value>, String> {
+    let review: Review = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     if (&*review.api_version, &*review.kind) != (review_version, "ConversionReview") {
         let Review { api_version, kind, .. } = review;
         return Err(format!(
@@ -151,7 +152,7 @@ fn read(answer: &[u8], review_version: &str, uid: &str) -> Result<Vec<Value>, St
 }
 
 /// Checks that the converted object is still the same object, and restores its metadata.
-fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, String> {
+fn restore_metadata(before: &Value, mut after: Value, wanted: &str) -> Result<Value, String> {
     for (field, wanted) in [("apiVersion", wanted), ("kind", before["kind"].as_str().unwrap_or_default())] {
         let found = after[field].as_str().unwrap_or_default();
         if found != wanted {
@@ -170,7 +171,7 @@ fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, Strin
     for field in ["labels", "annotations"] {
         metadata[field] = match after["metadata"].get(field).filter(|given| !given.is_null()) {
             Some(same) if *same == metadata[field] => continue,
-            Some(given) => check(field, given).map(|()| given.clone())?,
+            Some(given) => validate_string_map(field, given).map(|()| given.clone())?,
             None => Value::Null,
         };
     }
@@ -180,7 +181,7 @@ fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, Strin
 }
 
 /// Validates labels or annotations that the webhook has changed. No later step validates them.
-fn check(field: &str, given: &Value) -> Result<(), String> {
+fn validate_string_map(field: &str, given: &Value) -> Result<(), String> {
     let pairs =
         serde::Deserialize::deserialize(given).map_err(|_| format!("metadata.{field} must map strings to strings"))?;
     let validate = if field == "labels" { objectmeta::validate_labels } else { objectmeta::validate_annotations };
@@ -197,10 +198,10 @@ mod tests {
     #[test]
     fn answers() {
         let check = |review_version: &str, response: Value, expected: Result<usize, &str>| {
-            let answer =
+            let body =
                 json!({"apiVersion": review_version, "kind": "ConversionReview", "response": response}).to_string();
-            let found = read(answer.as_bytes(), review_version, "u").map(|objects| objects.len());
-            assert_eq!(found, expected.map_err(str::to_owned), "{answer}");
+            let found = decode_response(body.as_bytes(), review_version, "u").map(|objects| objects.len());
+            assert_eq!(found, expected.map_err(str::to_owned), "{body}");
         };
         let (v1, beta) = ("apiextensions.k8s.io/v1", "apiextensions.k8s.io/v1beta1");
         let good = json!({"status": "Success"});
@@ -210,17 +211,17 @@ mod tests {
         check(v1, json!({"uid": "u", "result": {"status": "Failure", "message": "no"}}), Err("no"));
         check(v1, json!({"uid": "u"}), Err("response.result.status was '', not 'Success'"));
         check(v1, Value::Null, Err("no response provided"));
-        let other = read(br#"{"kind":"Pod","apiVersion":"v1"}"#, v1, "u");
+        let other = decode_response(br#"{"kind":"Pod","apiVersion":"v1"}"#, v1, "u");
         let why = "expected webhook response of apiextensions.k8s.io/v1, Kind=ConversionReview, got v1, Kind=Pod";
         assert_eq!(other, Err(why.to_owned()));
     }
 
     #[test]
-    fn what_a_webhook_may_change() {
+    fn a_webhook_may_change_only_labels_and_annotations() {
         let object = |version: &str, metadata: Value| json!({"apiVersion": version, "kind": "A", "metadata": metadata});
         let before = object("g/v1", json!({"name": "a", "uid": "1", "resourceVersion": "7", "labels": {"x": "y"}}));
         let check = |after: Value, expected: Result<Value, &str>| {
-            let settled = settle(&before, after, "g/v2").map(|object| object["metadata"].clone());
+            let settled = restore_metadata(&before, after, "g/v2").map(|object| object["metadata"].clone());
             assert_eq!(settled, expected.map_err(str::to_owned));
         };
         let new = json!({"name": "a", "uid": "1", "generation": 3, "annotations": {"b": "c"}});
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn large_objects_go_apart() {
+    fn large_objects_are_sent_in_separate_reviews() {
         let objects = [600 << 10, 300 << 10, 300 << 10, 2 << 20, 1].map(|size| Value::from("x".repeat(size)));
         assert_eq!([0, 2, 3, 4].map(|at| encode_batch(&objects[at..]).len()), [2, 1, 1, 1]);
     }
@@ -242,9 +243,10 @@ mod tests {
     #[test]
     fn labels_that_a_webhook_gives_are_valid() {
         let object = |key: &str| json!({"apiVersion": "a/v1", "kind": "A", "metadata": {"labels": {key: "b"}}});
-        assert!(settle(&object("a"), object("b"), "a/v1").is_ok());
+        assert!(restore_metadata(&object("a"), object("b"), "a/v1").is_ok());
         assert!(
-            settle(&object("a"), object("a b"), "a/v1").is_err_and(|why| why.starts_with("metadata.labels: Invalid"))
+            restore_metadata(&object("a"), object("a b"), "a/v1")
+                .is_err_and(|why| why.starts_with("metadata.labels: Invalid"))
         );
     }
 }

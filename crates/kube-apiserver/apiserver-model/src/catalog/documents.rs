@@ -40,22 +40,22 @@ pub struct Documents {
     openapi_v2: Mutex<Arc<OpenApiV2>>,
     /// By path below `/openapi/v3/`.
     packed_v3: OnceLock<(Document, HashMap<String, PackedDocument>)>,
-    shared: Shared,
+    shared: DocumentInputs,
 }
 
 /// The inputs of a catalog's documents, besides its table.
 #[derive(Clone, Default)]
-struct Shared {
+struct DocumentInputs {
     version: Version,
     custom_kinds: Arc<[Arc<Kind>]>,
     /// Shared by successive catalogs.
-    made: Arc<Mutex<Rendered>>,
+    render_cache: Arc<Mutex<RenderCache>>,
 }
 
 /// The OpenAPI v2 document in both of its encodings.
 #[derive(Default)]
 pub struct OpenApiV2 {
-    shared: Shared,
+    shared: DocumentInputs,
     /// The OpenAPI documents of aggregated API servers.
     others: Vec<Arc<openapi::AggregatedSpec>>,
     /// The JSON document, then the protobuf one.
@@ -96,7 +96,7 @@ type Rows = Vec<Arc<Resource>>;
 
 /// Rendered documents with their source rows, so that a changed CRD invalidates only its own.
 #[derive(Default)]
-struct Rendered {
+struct RenderCache {
     /// By path below `/openapi/v3/`.
     v3: HashMap<String, (Rows, PackedDocument)>,
     /// The frame around the fragments of custom resources, by whether one has a scale subresource.
@@ -110,7 +110,7 @@ struct Sources<'a> {
     custom_kinds: Vec<&'a Kind>,
 }
 
-impl Shared {
+impl DocumentInputs {
     fn sources(&self, table: &Table) -> Sources<'_> {
         let kinds: HashMap<_, _> = self.custom_kinds.iter().map(|kind| (Arc::as_ptr(&kind.row), &**kind)).collect();
         let mut sources = Sources { builtin: Vec::new(), custom_kinds: Vec::new() };
@@ -128,10 +128,10 @@ impl Shared {
         let has_scale = custom_kinds.iter().any(|kind| kind.row.has(Sub::Scale));
         let render = || {
             let table = Table::from_shared(builtin.to_vec());
-            let frame = Release(&release(self.version)).v3_frame(Schemas::builtin(), &table, has_scale);
+            let frame = Release(&release_name(self.version)).v3_frame(Schemas::builtin(), &table, has_scale);
             Arc::new(frame.map(|json| Fragment::new(&json)))
         };
-        let frame = self.made.lock().v3_frames[usize::from(has_scale)].get_or_insert_with(render).clone();
+        let frame = self.render_cache.lock().v3_frames[usize::from(has_scale)].get_or_insert_with(render).clone();
         let mut fragments = vec![&frame[0]];
         fragments.extend(custom_kinds.iter().map(|kind| &kind.v3_fragment()[0]));
         fragments.push(&frame[1]);
@@ -141,20 +141,20 @@ impl Shared {
     }
 
     fn builtin_v2(&self, rows: Rows, protobuf: bool) -> Arc<V2Fragment> {
-        if let Some((before, fragment)) = &self.made.lock().builtin_v2[usize::from(protobuf)]
+        if let Some((before, fragment)) = &self.render_cache.lock().builtin_v2[usize::from(protobuf)]
             && same_pointers(before, &rows)
         {
             return fragment.clone();
         }
         let table = Table::from_shared(rows.clone());
         let fragment = Arc::new(V2Fragment::of_table(encoding(protobuf), Schemas::builtin(), &table));
-        self.made.lock().builtin_v2[usize::from(protobuf)] = Some((rows, fragment.clone()));
+        self.render_cache.lock().builtin_v2[usize::from(protobuf)] = Some((rows, fragment.clone()));
         fragment
     }
 }
 
 /// Returns the row of a custom resource with its schema, which is several times the size of its JSON.
-fn described(kind: &Kind) -> Arc<Resource> {
+fn row_with_schema(kind: &Kind) -> Arc<Resource> {
     let Some((schema, custom)) = kind.documents.schema.as_ref().zip(kind.row.custom.as_deref()) else {
         return kind.row.clone();
     };
@@ -162,8 +162,8 @@ fn described(kind: &Kind) -> Arc<Resource> {
     Arc::new(Resource { custom: Some(Arc::new(custom)), ..Resource::clone(&kind.row) })
 }
 
-fn described_table(builtin: &[Arc<Resource>], custom_kinds: &[&Kind]) -> Table {
-    Table::from_shared(builtin.iter().cloned().chain(custom_kinds.iter().map(|kind| described(kind))).collect())
+fn table_with_schemas(builtin: &[Arc<Resource>], custom_kinds: &[&Kind]) -> Table {
+    Table::from_shared(builtin.iter().cloned().chain(custom_kinds.iter().map(|kind| row_with_schema(kind))).collect())
 }
 
 fn encoding(protobuf: bool) -> V2Encoding {
@@ -172,10 +172,10 @@ fn encoding(protobuf: bool) -> V2Encoding {
 
 impl Documents {
     pub(super) fn new(version: Version) -> Self {
-        Self::from_shared(Shared { version, ..Shared::default() })
+        Self::from_shared(DocumentInputs { version, ..DocumentInputs::default() })
     }
 
-    fn from_shared(shared: Shared) -> Self {
+    fn from_shared(shared: DocumentInputs) -> Self {
         let v2 = OpenApiV2 { shared: shared.clone(), ..OpenApiV2::default() };
         Self { openapi_v2: Mutex::new(Arc::new(v2)), packed_v3: OnceLock::new(), shared }
     }
@@ -183,13 +183,13 @@ impl Documents {
     /// Returns the documents of a catalog that adds `custom_kinds`. Frees those of all other custom resources.
     pub(super) fn with(&self, custom_kinds: &[Arc<Kind>]) -> Self {
         let custom_kinds: Arc<[_]> = self.shared.custom_kinds.iter().chain(custom_kinds).cloned().collect();
-        let v3 = &mut self.shared.made.lock().v3;
+        let v3 = &mut self.shared.render_cache.lock().v3;
         if !v3.is_empty() {
             let current: HashSet<_> = custom_kinds.iter().map(|kind| Arc::as_ptr(&kind.row)).collect();
             let is_current = |row: &Arc<Resource>| row.custom.is_none() || current.contains(&Arc::as_ptr(row));
             v3.retain(|_, (rows, _)| rows.iter().all(is_current));
         }
-        Self::from_shared(Shared { custom_kinds, ..self.shared.clone() })
+        Self::from_shared(DocumentInputs { custom_kinds, ..self.shared.clone() })
     }
 
     /// Returns the OpenAPI v2 documents, merged with `others` from aggregated APIs.
@@ -203,7 +203,7 @@ impl Documents {
 
     /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
     pub fn packed_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, PackedDocument>) {
-        once(&self.packed_v3, || {
+        get_or_render(&self.packed_v3, || {
             let Sources { builtin, custom_kinds } = self.shared.sources(&catalog.table);
             let mut versions: BTreeMap<(&str, &str), Vec<&Kind>> =
                 builtin.iter().map(|row| ((&*row.group, &*row.version), Vec::new())).collect();
@@ -214,10 +214,10 @@ impl Documents {
                 .iter()
                 .map(|(version, custom_kinds)| self.of(catalog, *version, &builtin, custom_kinds))
                 .collect();
-            let release = release(catalog.features.version());
+            let release = release_name(catalog.features.version());
             let make =
                 || (Vec::new(), PackedDocument::new(&Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
-            let version = self.shared.made.lock().v3.entry("version".to_owned()).or_insert_with(make).1.clone();
+            let version = self.shared.render_cache.lock().v3.entry("version".to_owned()).or_insert_with(make).1.clone();
             all.insert("version".to_owned(), version);
             let index = openapi::v3_index(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
             (Document::new(index), all)
@@ -238,19 +238,19 @@ impl Documents {
         if rows.len() == custom_kinds.len() {
             return (path, self.shared.custom_v3(builtin, custom_kinds));
         }
-        if let Some((before, document)) = self.shared.made.lock().v3.get(&path)
+        if let Some((before, document)) = self.shared.render_cache.lock().v3.get(&path)
             && same_pointers(before, &rows)
         {
             return (path, document.clone());
         }
-        let (release, table) = (release(catalog.features.version()), described_table(builtin, custom_kinds));
+        let (release, table) = (release_name(catalog.features.version()), table_with_schemas(builtin, custom_kinds));
         let document = PackedDocument::new(&Release(&release).v3(Schemas::builtin(), &table, group, version));
-        self.shared.made.lock().v3.insert(path.clone(), (rows, document.clone()));
+        self.shared.render_cache.lock().v3.insert(path.clone(), (rows, document.clone()));
         (path, document)
     }
 }
 
-fn release(version: Version) -> String {
+fn release_name(version: Version) -> String {
     format!("v{version}.0")
 }
 
@@ -261,7 +261,7 @@ pub fn same_pointers<T>(some: &[Arc<T>], others: &[Arc<T>]) -> bool {
 
 /// Returns a document, generating it on first use. Both generating and waiting for it are slow, so they leave the async
 /// worker.
-fn once<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
+fn get_or_render<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
     document.get().unwrap_or_else(|| run_blocking(|| document.get_or_init(make)))
 }
 
@@ -269,15 +269,15 @@ impl OpenApiV2 {
     /// Returns the document as protobuf or JSON, in shared fragments. Only those of new custom resources are rendered.
     pub fn pieces(&self, table: &Table, protobuf: bool) -> &V2Pieces {
         let (at, encoding) = (usize::from(protobuf), encoding(protobuf));
-        once(&self.pieces[at], || {
+        get_or_render(&self.pieces[at], || {
             let Sources { builtin, custom_kinds } = self.shared.sources(table);
             let builtin = self.shared.builtin_v2(builtin, protobuf);
-            let render = |kind| V2Fragment::of_custom(encoding, Schemas::builtin(), &described(kind));
+            let render = |kind| V2Fragment::of_custom(encoding, Schemas::builtin(), &row_with_schema(kind));
             let custom_kinds =
                 custom_kinds.into_iter().rev().map(|kind| kind.documents.v2[at].get_or_init(|| render(kind)));
             let others: Vec<_> = self.others.iter().map(|other| V2Fragment::of_aggregated(encoding, other)).collect();
             let fragments: Vec<_> = std::iter::once(&*builtin).chain(custom_kinds).chain(&others).collect();
-            Release(&release(self.shared.version)).v2_pieces(encoding, &fragments)
+            Release(&release_name(self.shared.version)).v2_pieces(encoding, &fragments)
         })
     }
 }

@@ -38,7 +38,7 @@ pub struct Kind {
     /// The model of its protobuf message, if it has one.
     pub message: Option<Node>,
     /// The storage version, if it is another one, and how objects are converted from it.
-    pub kept: Option<(Arc<Kind>, VersionConversion)>,
+    pub stored_as: Option<(Arc<Kind>, VersionConversion)>,
     pub custom: Option<Arc<Custom>>,
     /// The conversion webhook, which all versions of a kind share.
     pub converter: Option<Arc<Converter>>,
@@ -90,10 +90,10 @@ pub enum VersionConversion {
 }
 
 impl Kind {
-    fn converted(row: &Arc<Resource>, kept: &Arc<Kind>, conversion: Conversion) -> Self {
-        let features = kept.features;
-        let kept = (kept.clone(), VersionConversion::Builtin(conversion));
-        Self { storage_path: kept.0.storage_path.clone(), kept: Some(kept), ..Self::new(row, features) }
+    fn converted(row: &Arc<Resource>, stored_as: &Arc<Kind>, conversion: Conversion) -> Self {
+        let features = stored_as.features;
+        let stored_as = (stored_as.clone(), VersionConversion::Builtin(conversion));
+        Self { storage_path: stored_as.0.storage_path.clone(), stored_as: Some(stored_as), ..Self::new(row, features) }
     }
 
     fn new(row: &Arc<Resource>, features: Features) -> Self {
@@ -110,7 +110,7 @@ impl Kind {
             storage_path,
             resets: ResetFields::of(row),
             message,
-            kept: None,
+            stored_as: None,
             custom: None,
             converter: None,
             features,
@@ -119,21 +119,21 @@ impl Kind {
         }
     }
 
-    /// One version of a custom resource; `kept` is the one in which its objects are stored, if that is another.
+    /// Creates one version of a custom resource. `stored_as` is the storage version, if that is another one.
     pub fn custom(
         row: Resource,
         custom: Arc<Custom>,
-        kept: Option<Arc<Kind>>,
+        stored_as: Option<Arc<Kind>>,
         converter: Option<Arc<Converter>>,
     ) -> Self {
-        let turn = || if converter.is_some() { VersionConversion::Webhook } else { VersionConversion::Renamed };
+        let conversion = || if converter.is_some() { VersionConversion::Webhook } else { VersionConversion::Renamed };
         Self {
             storage_path: format!("{}/{}", row.group, row.plural),
             resets: ResetFields::of(&row),
             strategy: Strategy::Custom(CustomStrategy::new(&row, custom.clone())),
             row: Arc::new(row),
             message: None,
-            kept: kept.map(|kept| (kept, turn())),
+            stored_as: stored_as.map(|stored_as| (stored_as, conversion())),
             custom: Some(custom),
             converter,
             features: Features::DEFAULT,
@@ -158,7 +158,7 @@ impl Kind {
 
     /// Applies the current CRD to a stored object, and returns it if that changes it. An object that only the webhook
     /// can convert stays in its version.
-    pub fn refreshed(&self, stored: &Value) -> Option<Value> {
+    pub fn apply_current_schema(&self, stored: &Value) -> Option<Value> {
         let custom = self.custom.as_ref()?;
         let same_version = stored["apiVersion"] == *self.row.api_version();
         if same_version && stored["kind"] == *self.row.kind && custom.is_current(stored) {
@@ -203,43 +203,43 @@ impl Kind {
     }
 
     pub fn storage_kind(&self) -> &Kind {
-        self.kept.as_ref().map_or(self, |(kept, _)| kept)
+        self.stored_as.as_ref().map_or(self, |(stored_as, _)| stored_as)
     }
 
     /// Returns the storage version if writes are validated in it. Custom resources are validated in the version of the
     /// request.
     pub fn validated_as(&self) -> Option<&Kind> {
-        self.kept.as_ref().filter(|_| self.custom.is_none()).map(|(kept, _)| &**kept)
+        self.stored_as.as_ref().filter(|_| self.custom.is_none()).map(|(stored_as, _)| &**stored_as)
     }
 
     /// Returns whether objects are stored in another version, and converted without a webhook.
     pub fn converts_locally(&self) -> bool {
-        self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, VersionConversion::Webhook))
+        self.stored_as.as_ref().is_some_and(|(_, conversion)| !matches!(conversion, VersionConversion::Webhook))
     }
 
     /// Converts a stored object to the version of this kind.
-    pub fn served(&self, kept: Value) -> Value {
-        match &self.kept {
-            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_storage)(kept),
+    pub fn served(&self, stored: Value) -> Value {
+        match &self.stored_as {
+            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_storage)(stored),
             Some((_, VersionConversion::Renamed)) => {
-                let mut object = kept;
+                let mut object = stored;
                 if let Some(custom) = &self.custom {
                     custom.prune(&mut object);
                 }
                 self.row.set_type(&mut object);
                 object
             }
-            Some((_, VersionConversion::Webhook)) | None => kept,
+            Some((_, VersionConversion::Webhook)) | None => stored,
         }
     }
 
     /// Converts an object to its storage version.
     pub fn to_storage(&self, served: Value) -> Value {
-        match &self.kept {
+        match &self.stored_as {
             Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_storage)(served),
-            Some((kept, VersionConversion::Renamed)) => {
+            Some((stored_as, VersionConversion::Renamed)) => {
                 let mut object = served;
-                kept.row.set_type(&mut object);
+                stored_as.row.set_type(&mut object);
                 object
             }
             Some((_, VersionConversion::Webhook)) | None => served,
@@ -247,11 +247,11 @@ impl Kind {
     }
 
     /// Like [`Self::served`], for an encoded object.
-    pub fn served_bytes(&self, kept: &Bytes) -> Bytes {
+    pub fn served_bytes(&self, stored: &Bytes) -> Bytes {
         if !self.converts_locally() {
-            return kept.clone();
+            return stored.clone();
         }
-        let value: Value = serde_json::from_slice(kept).unwrap_or_default();
+        let value: Value = serde_json::from_slice(stored).unwrap_or_default();
         object::served(&self.served(value))
     }
 
@@ -307,8 +307,8 @@ impl Catalog {
         let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row, features))).collect();
         for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {
             let (group, version, plural) = conversion.storage;
-            let kept = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
-            kinds.push(Arc::new(Kind::converted(row, kept.expect("it is in the table"), conversion)));
+            let stored_as = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
+            kinds.push(Arc::new(Kind::converted(row, stored_as.expect("it is in the table"), conversion)));
         }
         Self {
             table,
@@ -331,9 +331,9 @@ impl Catalog {
     }
 
     /// Returns the stored kinds that are served in no version.
-    pub fn unreachable(&self) -> impl Iterator<Item = &Arc<Kind>> {
+    pub fn unserved_kinds(&self) -> impl Iterator<Item = &Arc<Kind>> {
         let is_served = |kind: &Kind| self.table.rows().iter().any(|row| kind.is(&row.group, &row.plural));
-        self.disabled.iter().filter(move |kind| kind.kept.is_none() && !is_served(kind))
+        self.disabled.iter().filter(move |kind| kind.stored_as.is_none() && !is_served(kind))
     }
 
     /// Returns a catalog that adds these custom resources.
@@ -369,13 +369,13 @@ impl Catalog {
         self.find(group, version, &self.table.by_kind(group, version, kind)?.plural)
     }
 
-    /// Every kind that is kept in the store.
+    /// Returns every stored kind, in its storage version.
     pub fn stored(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
         self.by_plural
             .values()
             .flatten()
             .chain(&self.disabled)
-            .filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none())
+            .filter(|k| k.row.verbs == Verbs::Stored && k.stored_as.is_none())
             .cloned()
     }
 }

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use crate::http::gzip::HEADER;
 
 /// The fastest level with its own Huffman codes. Sending a document costs more in total than compressing it once.
-const LEVEL: Compression = Compression::new(2);
+const COMPRESSION_LEVEL: Compression = Compression::new(2);
 /// An empty deflate block that ends the stream.
 const LAST_BLOCK: [u8; 2] = [3, 0];
 
@@ -33,7 +33,7 @@ impl Fragment {
     pub fn new(json: &[u8]) -> Self {
         // One call with room for the worst case: `DeflateEncoder::flush` can leave output behind when its buffer is full.
         let (mut blocks, mut crc) = (Vec::with_capacity(json.len() + json.len() / 4 + 64), Crc::new());
-        let done = Compress::new(LEVEL, false).compress_vec(json, &mut blocks, FlushCompress::Sync);
+        let done = Compress::new(COMPRESSION_LEVEL, false).compress_vec(json, &mut blocks, FlushCompress::Sync);
         assert!(done.is_ok() && blocks.len() < blocks.capacity(), "deflate adds at most one bit for each byte");
         crc.update(json);
         Self { blocks: Bytes::copy_from_slice(&blocks), crc, digest: Sha256::digest(json).into() }

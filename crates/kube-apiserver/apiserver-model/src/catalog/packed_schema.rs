@@ -7,7 +7,7 @@ use packed::Dense;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const PACKED: &str = "these bytes were made from a schema in memory";
+const ALWAYS_VALID: &str = "these bytes were made from a schema in memory";
 
 /// A compressed schema. Clones share the bytes.
 #[derive(Clone, Debug)]
@@ -28,6 +28,6 @@ impl PackedSchema {
     }
 
     fn decode<T: DeserializeOwned>(&self) -> T {
-        serde_json::from_str(std::str::from_utf8(&self.0.unpack()).expect(PACKED)).expect(PACKED)
+        serde_json::from_str(std::str::from_utf8(&self.0.unpack()).expect(ALWAYS_VALID)).expect(ALWAYS_VALID)
     }
 }

@@ -23,7 +23,7 @@ use traces::Span;
 use super::config::{Route, TlsConfig};
 use super::konnectivity::Tunnel;
 use super::{Stream, host_and_port, tcp};
-use crate::metrics::{Counters, Gauges, Histograms, histograms, plain};
+use crate::metrics::{Counters, Gauges, Histograms, family, histograms};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 const BUCKETS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 2.5, 12.5];
@@ -40,9 +40,9 @@ impl DialMetrics {
         let name = |suffix| format!("apiserver_egress_dialer_dial_{suffix}");
         let (labels, staged) = (["protocol", "transport"], ["protocol", "transport", "stage"]);
         Self {
-            starts: plain(r, &name("start"), "Number of dials through an egress proxy", labels),
+            starts: family(r, &name("start"), "Number of dials through an egress proxy", labels),
             durations: histograms(r, &name("duration_seconds"), "Duration of successful egress dials", labels, BUCKETS),
-            failures: plain(r, &name("failure_count"), "Number of failed egress dials, by stage", staged),
+            failures: family(r, &name("failure_count"), "Number of failed egress dials, by stage", staged),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Content negotiation: which encoding and which shape of the answer a client wants.
+//! Content negotiation: the encoding and the shape of the response that a client wants.
 
 use std::cmp::Ordering;
 
@@ -42,7 +42,7 @@ pub struct Offer {
 }
 
 impl Offer {
-    fn has(self, shape: Shape, encoding: Encoding) -> bool {
+    fn supports(self, shape: Shape, encoding: Encoding) -> bool {
         match (shape, encoding) {
             // Table cells can have any type, which protobuf cannot express.
             (Shape::Table(_), Encoding::Protobuf) => false,
@@ -63,26 +63,26 @@ pub struct Accept {
 impl Accept {
     pub fn parse(headers: &HeaderMap, query: &Query, offer: Offer) -> Result<Self, ApiError> {
         let accept = headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let (shape, encoding) = choose(accept, offer).ok_or_else(|| refusal(accept, offer))?;
+        let (shape, encoding) = choose(accept, offer).ok_or_else(|| not_acceptable(accept, offer))?;
         if offer.is_watch && encoding == Encoding::Yaml {
             return Err(ApiError::no_such_form(STREAM_TYPES));
         }
         let agent = headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
+        let is_interactive_client = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
         // Unlike upstream, `?pretty` indents with any value except `false` and `0`.
-        let pretty = if query.get("pretty").is_some() { query.truthy("pretty") } else { by_hand };
-        Ok(Self { shape, encoding, pretty, gzip: takes_gzip(headers) })
+        let pretty = if query.get("pretty").is_some() { query.boolean("pretty") } else { is_interactive_client };
+        Ok(Self { shape, encoding, pretty, gzip: accepts_gzip(headers) })
     }
 }
 
-pub fn takes_gzip(headers: &HeaderMap) -> bool {
+pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let is_refused = |weight: &str| weight.trim().strip_prefix("q=").and_then(|q| q.parse().ok()) == Some(0.0);
     let mut encodings = encodings.split(',').map(|one| one.split_once(';').unwrap_or((one, "")));
     encodings.any(|(name, weight)| name.trim() == "gzip" && !is_refused(weight))
 }
 
-fn refusal(accept: &str, offer: Offer) -> ApiError {
+fn not_acceptable(accept: &str, offer: Offer) -> ApiError {
     let media = |clause: &str| clause.split(';').next().unwrap_or_default().trim().to_owned();
     let known = accept.split(',').any(|clause| MEDIA_TYPES.contains(&media(clause).as_str()));
     if known || offer.is_custom {
@@ -97,14 +97,15 @@ fn choose(accept: &str, offer: Offer) -> Option<(Shape, Encoding)> {
     if accept.trim().is_empty() {
         return Some((Shape::Object, Encoding::Json));
     }
-    let acceptable = accept.split(',').filter_map(clause).filter(|(_, shape, encoding)| offer.has(*shape, *encoding));
+    let acceptable =
+        accept.split(',').filter_map(parse_clause).filter(|(_, shape, encoding)| offer.supports(*shape, *encoding));
     acceptable
         .min_by(|one, other| other.0.partial_cmp(&one.0).unwrap_or(Ordering::Equal))
         .map(|(_, shape, encoding)| (shape, encoding))
 }
 
 /// Parses one clause of an Accept header. The first value is its quality, and whether its type is not a wildcard.
-fn clause(text: &str) -> Option<((f32, bool), Shape, Encoding)> {
+fn parse_clause(text: &str) -> Option<((f32, bool), Shape, Encoding)> {
     let mut parts = text.split(';').map(str::trim);
     let media = parts.next()?;
     let encoding = match media {
@@ -142,9 +143,9 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_what_the_path_has() {
+    fn not_acceptable_lists_the_offered_types() {
         let words =
-            |is_list, is_custom| refusal("text/html", Offer { is_custom, is_list, is_watch: false }).to_string();
+            |is_list, is_custom| not_acceptable("text/html", Offer { is_custom, is_list, is_watch: false }).to_string();
         assert!(words(true, false).contains("protobuf, application/json;stream=watch"));
         assert!(!words(false, false).contains("stream=watch"));
         assert!(words(true, true).contains("only the following media types"));

@@ -1,4 +1,4 @@
-//! Request bodies: bounded, and read only when a handler wants them.
+//! Reads request bodies on demand, up to a size limit.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use hyper::body::Incoming;
 use super::accept::{Encoding, MEDIA_TYPES};
 
 /// Upstream's bound: twice the largest etcd request.
-pub const MAX_BODY: usize = 3 << 20;
+pub const MAX_BODY_BYTES: usize = 3 << 20;
 
 /// How much of an oversized body is read and discarded. A client that is still sending when its stream is reset never
 /// sees the error.
-const MAX_DRAINED: usize = 16 << 20;
+const MAX_DRAINED_BYTES: usize = 16 << 20;
 
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,13 +29,13 @@ pub async fn read(mut body: Incoming) -> Result<Bytes, ApiError> {
         let Ok(data) = frame.into_data() else { continue };
         length += data.len();
         match length {
-            0..=MAX_BODY => collected.extend_from_slice(&data),
-            _ if length > MAX_BODY + MAX_DRAINED => break,
+            0..=MAX_BODY_BYTES => collected.extend_from_slice(&data),
+            _ if length > MAX_BODY_BYTES + MAX_DRAINED_BYTES => break,
             _ => collected = BytesMut::new(),
         }
     }
-    if length > MAX_BODY {
-        return Err(ApiError::too_large(format!("Request entity too large: limit is {MAX_BODY}")));
+    if length > MAX_BODY_BYTES {
+        return Err(ApiError::too_large(format!("Request entity too large: limit is {MAX_BODY_BYTES}")));
     }
     Ok(collected.freeze())
 }
@@ -46,7 +46,7 @@ pub async fn discard(mut body: Incoming) {
         let mut length = 0;
         while let Some(Ok(frame)) = body.frame().await {
             length += frame.data_ref().map_or(0, Bytes::len);
-            if length > MAX_DRAINED {
+            if length > MAX_DRAINED_BYTES {
                 return;
             }
         }
@@ -70,7 +70,7 @@ pub fn encoding(headers: &HeaderMap) -> Result<Encoding, ApiError> {
 }
 
 /// Replaces invalid UTF-8, as Go's JSON decoder does. It occurs in messages that were truncated within a character.
-pub fn as_text(bytes: Bytes) -> Bytes {
+pub fn replace_invalid_utf8(bytes: Bytes) -> Bytes {
     let text = std::str::from_utf8(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::from);
     match without_lone_surrogates(text) {
         Cow::Borrowed(_) => bytes,

@@ -12,7 +12,7 @@ use http_body::Frame;
 use super::reply::BoxError;
 
 /// The size of each block of output.
-const BLOCK: usize = 32 << 10;
+const BLOCK_BYTES: usize = 32 << 10;
 /// The start of a gzip member without a name or a time.
 pub(crate) const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
@@ -24,14 +24,14 @@ pub struct GzipBody<I> {
 impl<I: Iterator<Item = Bytes> + Unpin> GzipBody<I> {
     pub fn new(pieces: I) -> Self {
         // The fastest level, as in upstream: the network is rarely slower than the CPU here.
-        Self { pieces, encoder: Some(GzEncoder::new(Vec::with_capacity(BLOCK), Compression::fast())) }
+        Self { pieces, encoder: Some(GzEncoder::new(Vec::with_capacity(BLOCK_BYTES), Compression::fast())) }
     }
 
-    fn block(&mut self) -> std::io::Result<Option<Bytes>> {
+    fn next_block(&mut self) -> std::io::Result<Option<Bytes>> {
         let Some(encoder) = &mut self.encoder else { return Ok(None) };
         for piece in self.pieces.by_ref() {
             encoder.write_all(&piece)?;
-            if encoder.get_ref().len() >= BLOCK {
+            if encoder.get_ref().len() >= BLOCK_BYTES {
                 return Ok(Some(Bytes::from(std::mem::take(encoder.get_mut()))));
             }
         }
@@ -45,7 +45,7 @@ impl<I: Iterator<Item = Bytes> + Unpin> http_body::Body for GzipBody<I> {
     type Error = BoxError;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Poll::Ready(self.block().map_err(BoxError::from).transpose().map(|block| block.map(Frame::data)))
+        Poll::Ready(self.next_block().map_err(BoxError::from).transpose().map(|block| block.map(Frame::data)))
     }
 }
 
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_of_both_sorts_form_one_stream() {
+    fn compressed_and_stored_members_concatenate() {
         let (long, short) = (vec![7; 70_000], b"event");
         let members = [member(&long).expect("compresses"), stored_member(&long), stored_member(short)];
         assert!(members[0].len() < 1000);
@@ -98,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_comes_out() {
+    fn compression_round_trips() {
         let pieces: Vec<Bytes> =
             (0..20_000_u32).map(|i| Bytes::from(format!("{}", i.wrapping_mul(2_654_435_761)))).collect();
         let mut body = GzipBody::new(pieces.clone().into_iter());
         let mut packed = Vec::new();
-        while let Some(block) = body.block().expect("compresses") {
+        while let Some(block) = body.next_block().expect("compresses") {
             packed.extend_from_slice(&block);
         }
         let mut unpacked = Vec::new();

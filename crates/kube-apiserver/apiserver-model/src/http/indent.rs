@@ -13,7 +13,7 @@ pub struct Indent {
 }
 
 impl Indent {
-    pub fn piece(&mut self, piece: &[u8]) -> Bytes {
+    pub fn indent_chunk(&mut self, piece: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(2 * piece.len());
         for &byte in piece {
             if self.in_string {
@@ -21,13 +21,13 @@ impl Indent {
                 self.escaped = !self.escaped && byte == b'\\';
                 out.push(byte);
             } else if !byte.is_ascii_whitespace() {
-                self.outside(byte, &mut out);
+                self.write_outside_string(byte, &mut out);
             }
         }
         out.into()
     }
 
-    fn outside(&mut self, byte: u8, out: &mut Vec<u8>) {
+    fn write_outside_string(&mut self, byte: u8, out: &mut Vec<u8>) {
         let closes = matches!(byte, b'}' | b']');
         self.depth = self.depth.saturating_sub(closes.into());
         if self.opened != closes {
@@ -57,12 +57,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wherever_the_pieces_end() {
+    fn output_is_independent_of_chunk_boundaries() {
         let value = json!({"a": [1, {}, [[]], {"b": null}], "c\\": "\", {é: ]", "d": {}});
         let (text, pretty) = (format!("{value}\n"), format!("{value:#}"));
         for length in 1..=text.len() {
             let mut indent = Indent::default();
-            let made: Vec<u8> = text.as_bytes().chunks(length).flat_map(|piece| indent.piece(piece)).collect();
+            let made: Vec<u8> = text.as_bytes().chunks(length).flat_map(|piece| indent.indent_chunk(piece)).collect();
             assert_eq!(String::from_utf8_lossy(&made), pretty);
         }
     }

@@ -76,7 +76,7 @@ impl RequestInfo {
     fn refine_verb(&mut self, query: &Query) {
         if self.name.is_empty() {
             match self.verb.as_str() {
-                "get" if query.truthy("watch") => "watch".clone_into(&mut self.verb),
+                "get" if query.boolean("watch") => "watch".clone_into(&mut self.verb),
                 "get" => "list".clone_into(&mut self.verb),
                 "delete" => "deletecollection".clone_into(&mut self.verb),
                 _ => {}

@@ -10,7 +10,7 @@ use super::reply::{BoxError, Payload};
 use super::rope::Rope;
 
 /// A body up to this size is buffered before it is sent, so that it gets a Content-Length.
-const SHORT: usize = 128 << 10;
+const MAX_BUFFERED_BYTES: usize = 128 << 10;
 
 pub struct Parts {
     pieces: Box<dyn Iterator<Item = Bytes> + Send>,
@@ -25,9 +25,9 @@ impl Parts {
     }
 
     /// Creates a payload from chunks of unknown total length.
-    pub fn written(mut pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Payload {
+    pub fn unsized_payload(mut pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Payload {
         let (mut begin, mut length) = (Vec::<Bytes>::new(), 0);
-        while length <= SHORT {
+        while length <= MAX_BUFFERED_BYTES {
             let Some(piece) = pieces.next() else { return Payload::Bytes(begin.concat().into()) };
             length += piece.len();
             begin.push(piece);
@@ -73,11 +73,11 @@ mod tests {
 
     fn written(pieces: usize) -> (Payload, usize) {
         let piece = Bytes::from(vec![b'x'; 1000]);
-        (Parts::written(std::iter::repeat_n(piece, pieces)), pieces * 1000)
+        (Parts::unsized_payload(std::iter::repeat_n(piece, pieces)), pieces * 1000)
     }
 
     #[test]
-    fn what_is_short_has_a_length_and_what_is_long_is_not_made_beforehand() {
+    fn short_bodies_are_buffered_and_long_ones_streamed() {
         let (short, length) = written(100);
         assert!(matches!(short, Payload::Bytes(bytes) if bytes.len() == length));
         let (long, length) = written(1000);

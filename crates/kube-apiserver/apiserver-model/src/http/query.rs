@@ -16,7 +16,7 @@ impl Query {
     }
 
     /// Returns a parameter if it is present and not empty.
-    pub fn filled(&self, key: &str) -> Option<&str> {
+    pub fn non_empty(&self, key: &str) -> Option<&str> {
         self.get(key).filter(|v| !v.is_empty())
     }
 
@@ -29,13 +29,13 @@ impl Query {
     }
 
     /// Reads a boolean as upstream does: any value except `false` and `0` is true.
-    pub fn truthy(&self, key: &str) -> bool {
+    pub fn boolean(&self, key: &str) -> bool {
         self.get(key).is_some_and(|v| !matches!(v.to_ascii_lowercase().as_str(), "false" | "0"))
     }
 
     pub fn integer(&self, key: &str) -> Result<Option<i64>, ApiError> {
         // Unlike upstream, an empty number, as in `limit=`, is unset.
-        let Some(text) = self.filled(key) else { return Ok(None) };
+        let Some(text) = self.non_empty(key) else { return Ok(None) };
         let parsed = text
             .parse()
             .map_err(|_| ApiError::bad_request(format!("strconv.ParseInt: parsing {text:?}: invalid syntax")))?;
@@ -50,8 +50,8 @@ mod tests {
     #[test]
     fn values() {
         let q = Query::parse("watch=1&a=&b=x%2Cy&b=z&no=false&n=12");
-        assert!(q.truthy("watch") && !q.truthy("no") && !q.truthy("missing"));
-        assert_eq!((q.get("a"), q.filled("a"), q.get("b")), (Some(""), None, Some("x,y")));
+        assert!(q.boolean("watch") && !q.boolean("no") && !q.boolean("missing"));
+        assert_eq!((q.get("a"), q.non_empty("a"), q.get("b")), (Some(""), None, Some("x,y")));
         assert_eq!(q.all("b").collect::<Vec<_>>(), ["x,y", "z"]);
         assert_eq!(q.integer("n").expect("a number"), Some(12));
         assert!(q.integer("b").is_err());

@@ -25,8 +25,8 @@ pub const JSON: &str = "application/json";
 pub const YAML: &str = "application/yaml";
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Smaller answers are not worth compressing.
-const GZIP_FROM: u64 = 128 << 10;
+/// Smaller responses are not worth compressing.
+const MIN_GZIP_BYTES: u64 = 128 << 10;
 
 pub enum Payload {
     Bytes(Bytes),
@@ -102,7 +102,7 @@ impl Reply {
     }
 }
 
-/// The one place that writes a response.
+/// Converts the result of a handler to an HTTP response. No other function does.
 pub fn respond(
     result: Result<Reply, ApiError>,
     accept: Accept,
@@ -115,12 +115,12 @@ pub fn respond(
         _ if reply.content_type != JSON || is_compressed => {}
         Encoding::Json if accept.pretty => reply.payload = indented(reply.payload),
         // A long table is sent as JSON, which is valid YAML, to avoid buffering and re-encoding it.
-        Encoding::Yaml if matches!(&reply.payload, Payload::Parts(parts) if parts.is_longer_than(GZIP_FROM)) => {
+        Encoding::Yaml if matches!(&reply.payload, Payload::Parts(parts) if parts.is_longer_than(MIN_GZIP_BYTES)) => {
             reply.content_type = HeaderValue::from_static(YAML);
         }
-        Encoding::Yaml => recode(&mut reply, YAML, |value| Some(yaml::write(value))),
-        Encoding::Protobuf => recode(&mut reply, protobuf::MEDIA_TYPE, wire::object),
-        Encoding::Json => reply.payload = as_line(reply.payload),
+        Encoding::Yaml => reencode(&mut reply, YAML, |value| Some(yaml::write(value))),
+        Encoding::Protobuf => reencode(&mut reply, protobuf::MEDIA_TYPE, wire::object),
+        Encoding::Json => reply.payload = with_trailing_newline(reply.payload),
     }
     let (body, gzipped) = body(reply.payload, accept.gzip && !is_compressed);
     let mut response = Response::new(body);
@@ -155,7 +155,7 @@ pub fn respond(
 }
 
 /// Appends the newline that Go's encoder writes after a value. Lists already end with one.
-fn as_line(payload: Payload) -> Payload {
+fn with_trailing_newline(payload: Payload) -> Payload {
     match payload {
         Payload::Bytes(json) if json.ends_with(b"}") => {
             Payload::Parts(Parts::sized(json.len() + 1, [json, Bytes::from_static(b"\n")].into_iter()))
@@ -167,15 +167,15 @@ fn as_line(payload: Payload) -> Payload {
 fn indented(payload: Payload) -> Payload {
     let mut indent = Indent::default();
     match payload {
-        Payload::Bytes(bytes) => Payload::Bytes(indent.piece(&bytes)),
-        Payload::Parts(parts) => Parts::written(parts.map(move |piece| indent.piece(&piece))),
+        Payload::Bytes(bytes) => Payload::Bytes(indent.indent_chunk(&bytes)),
+        Payload::Parts(parts) => Parts::unsized_payload(parts.map(move |piece| indent.indent_chunk(&piece))),
         stream @ Payload::Stream(_) => stream,
     }
 }
 
 /// Decodes a JSON reply and re-encodes it, if `encode` can. Lists of objects are already in the right encoding and skip
 /// this.
-fn recode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) -> Option<Vec<u8>>) {
+fn reencode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) -> Option<Vec<u8>>) {
     let joined = match &mut reply.payload {
         Payload::Bytes(bytes) => bytes.clone(),
         Payload::Parts(parts) => Bytes::from(parts.by_ref().fold(Vec::new(), |mut all, piece| {
@@ -193,21 +193,23 @@ fn recode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) -> O
 
 fn body(payload: Payload, gzip: bool) -> (ResponseBody, bool) {
     match payload {
-        Payload::Bytes(bytes) if gzip && bytes.len() as u64 > GZIP_FROM => {
-            (sent(GzipBody::new(std::iter::once(bytes))), true)
+        Payload::Bytes(bytes) if gzip && bytes.len() as u64 > MIN_GZIP_BYTES => {
+            (streaming_body(GzipBody::new(std::iter::once(bytes))), true)
         }
-        Payload::Bytes(bytes) => (at_once(bytes), false),
-        Payload::Parts(parts) if gzip && parts.is_longer_than(GZIP_FROM) => (sent(GzipBody::new(parts)), true),
+        Payload::Bytes(bytes) => (full_body(bytes), false),
+        Payload::Parts(parts) if gzip && parts.is_longer_than(MIN_GZIP_BYTES) => {
+            (streaming_body(GzipBody::new(parts)), true)
+        }
         Payload::Parts(parts) => (parts.boxed_unsync(), false),
-        Payload::Stream(body) => (sent(body), false),
+        Payload::Stream(body) => (streaming_body(body), false),
     }
 }
 
-pub fn at_once(bytes: Bytes) -> ResponseBody {
+pub fn full_body(bytes: Bytes) -> ResponseBody {
     Full::new(Rope::from(bytes)).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Wraps a streaming body of unknown length.
-fn sent(body: impl http_body::Body<Data = Bytes, Error = BoxError> + Send + 'static) -> ResponseBody {
+fn streaming_body(body: impl http_body::Body<Data = Bytes, Error = BoxError> + Send + 'static) -> ResponseBody {
     body.map_frame(|frame| frame.map_data(Rope::from)).boxed_unsync()
 }

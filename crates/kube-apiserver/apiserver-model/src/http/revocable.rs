@@ -12,23 +12,23 @@ use tokio_util::task::AbortOnDropHandle;
 pub struct Revoked;
 
 pub struct Revocable<T> {
-    lent: Arc<Mutex<Option<T>>>,
-    _recall: AbortOnDropHandle<()>,
+    value: Arc<Mutex<Option<T>>>,
+    _expiry_task: AbortOnDropHandle<()>,
 }
 
 impl<T: Send + 'static> Revocable<T> {
-    /// Holds `holder` until `due` completes. `due` is dropped when the value is revoked or dropped.
+    /// Keeps `holder` until `due` completes. `due` is dropped when the value is revoked or dropped.
     pub fn until(due: impl Future<Output = ()> + Send + 'static, holder: T) -> Self {
-        let lent = Arc::new(Mutex::new(Some(holder)));
-        let shared = lent.clone();
+        let value = Arc::new(Mutex::new(Some(holder)));
+        let shared = value.clone();
         let recall = tokio::spawn(async move {
             due.await;
             shared.lock().take();
         });
-        Self { lent, _recall: AbortOnDropHandle::new(recall) }
+        Self { value, _expiry_task: AbortOnDropHandle::new(recall) }
     }
 
     pub fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> Result<R, Revoked> {
-        self.lent.lock().as_mut().map(work).ok_or(Revoked)
+        self.value.lock().as_mut().map(work).ok_or(Revoked)
     }
 }

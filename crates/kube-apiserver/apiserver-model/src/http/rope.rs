@@ -7,8 +7,8 @@ use std::io::IoSlice;
 use bytes::{Buf, Bytes};
 
 /// Enough for HTTP/2 to fill its frames.
-const MOST_BYTES: usize = 256 << 10;
-const MOST_PARTS: usize = 1024;
+const MAX_BYTES: usize = 256 << 10;
+const MAX_PARTS: usize = 1024;
 
 pub enum Rope {
     One(Bytes),
@@ -20,8 +20,8 @@ impl Rope {
     pub fn gather(pieces: &mut impl Iterator<Item = Bytes>) -> Option<Self> {
         let mut parts = VecDeque::new();
         let mut left = 0;
-        while left < MOST_BYTES
-            && parts.len() < MOST_PARTS
+        while left < MAX_BYTES
+            && parts.len() < MAX_PARTS
             && let Some(piece) = pieces.next()
         {
             left += piece.len();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_byte_comes_off() {
+    fn pop_removes_the_last_byte() {
         let mut rope = Rope::gather(&mut ["abc", "d"].into_iter().map(Bytes::from)).expect("there is something");
         let popped = [(); 2].map(|()| rope.pop().expect("a byte").get_u8());
         assert_eq!((&popped, rope.copy_to_bytes(rope.remaining())), (b"dc", Bytes::from("ab")));

@@ -17,10 +17,10 @@ use super::rope::Rope;
 
 /// HTTP/2 buffers a frame of any size before it polls for the next. Splitting a large event paces it to the client's
 /// reads.
-const PIECE: usize = 64 << 10;
+const MAX_CHUNK_BYTES: usize = 64 << 10;
 
 /// This much of a response may stay in a connection's buffers for the connection's lifetime.
-pub const SHORT: usize = 32 << 10;
+pub const MAX_BUFFERED_BYTES: usize = 32 << 10;
 
 tokio::task_local! {
     static STATE: Cell<State>;
@@ -39,23 +39,23 @@ enum State {
 pub struct PendingFrame(());
 
 impl PendingFrame {
-    pub fn within(patience: Duration) -> Self {
-        tell(State::PendingFrame(patience));
+    pub fn within(timeout: Duration) -> Self {
+        set_state(State::PendingFrame(timeout));
         Self(())
     }
 }
 
 impl Drop for PendingFrame {
     fn drop(&mut self) {
-        tell(State::Reading);
+        set_state(State::Reading);
     }
 }
 
 /// Truncates `frame` to its first piece and returns the rest. The last piece may stay buffered indefinitely, so it must
 /// not keep the others in memory.
-pub fn cut(frame: &mut Bytes) -> Option<Bytes> {
-    let rest = (frame.len() > PIECE).then(|| frame.split_off(PIECE))?;
-    Some(if rest.len() > PIECE { rest } else { Bytes::copy_from_slice(&rest) })
+pub fn split_frame(frame: &mut Bytes) -> Option<Bytes> {
+    let rest = (frame.len() > MAX_CHUNK_BYTES).then(|| frame.split_off(MAX_CHUNK_BYTES))?;
+    Some(if rest.len() > MAX_CHUNK_BYTES { rest } else { Bytes::copy_from_slice(&rest) })
 }
 
 /// A response body that must be sent by a deadline, and that holds a value until it has been sent.
@@ -69,8 +69,8 @@ pub struct DeadlineBody<T> {
 }
 
 impl<T> DeadlineBody<T> {
-    pub fn within(patience: Duration, body: ResponseBody, held: T) -> Self {
-        Self { body, last_byte: None, _held: (PendingFrame::within(patience), held) }
+    pub fn within(timeout: Duration, body: ResponseBody, held: T) -> Self {
+        Self { body, last_byte: None, _held: (PendingFrame::within(timeout), held) }
     }
 }
 
@@ -83,7 +83,7 @@ impl<T: Unpin> Body for DeadlineBody<T> {
             return Poll::Ready(Some(Ok(Frame::data(byte))));
         }
         let mut frame = ready!(Pin::new(&mut self.body).poll_frame(cx)?);
-        let long = frame.as_mut().and_then(Frame::data_mut).filter(|data| data.remaining() > SHORT);
+        let long = frame.as_mut().and_then(Frame::data_mut).filter(|data| data.remaining() > MAX_BUFFERED_BYTES);
         self.last_byte = long.and_then(Rope::pop);
         Poll::Ready(frame.map(Ok))
     }
@@ -94,13 +94,13 @@ impl<T: Unpin> Body for DeadlineBody<T> {
     }
 }
 
-fn tell(state: State) {
+fn set_state(state: State) {
     // Outside a sending task, there is nothing to abort.
     let _ = STATE.try_with(|cell| cell.set(state));
 }
 
 /// Runs a task that sends responses, until it finishes or a frame misses its deadline.
-pub async fn bounded(task: impl Future) {
+pub async fn abort_on_stall(task: impl Future) {
     let (mut task, mut clock) = (pin!(task), None::<Pin<Box<Sleep>>>);
     let watched = std::future::poll_fn(|cx| {
         if task.as_mut().poll(cx).is_ready() {
@@ -108,9 +108,9 @@ pub async fn bounded(task: impl Future) {
         }
         match STATE.get().get() {
             State::Reading => clock = None,
-            State::PendingFrame(patience) => {
-                clock = Some(Box::pin(tokio::time::sleep_until(Instant::now() + patience)));
-                tell(State::Overdue);
+            State::PendingFrame(timeout) => {
+                clock = Some(Box::pin(tokio::time::sleep_until(Instant::now() + timeout)));
+                set_state(State::Overdue);
             }
             State::Overdue => {}
         }
@@ -119,13 +119,13 @@ pub async fn bounded(task: impl Future) {
     STATE.scope(Cell::new(State::Reading), watched).await;
 }
 
-/// Runs each HTTP/2 stream in a [`bounded`] task.
+/// Runs each HTTP/2 stream in a [`abort_on_stall`] task.
 #[derive(Clone)]
 pub struct Executor(pub tokio::runtime::Handle);
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
-        self.0.spawn(bounded(task));
+        self.0.spawn(abort_on_stall(task));
     }
 }
 
@@ -136,9 +136,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_reader_stays_and_a_stalled_one_goes() {
-        let (begun, seconds) = (Instant::now(), Duration::from_secs);
-        bounded(async {
+    async fn only_a_stalled_reader_is_aborted() {
+        let (start, seconds) = (Instant::now(), Duration::from_secs);
+        abort_on_stall(async {
             for reading in [9, 9, 9, 100] {
                 let handed = PendingFrame::within(seconds(10));
                 sleep(seconds(reading)).await;
@@ -147,15 +147,15 @@ mod tests {
             }
         })
         .await;
-        assert_eq!(begun.elapsed(), seconds(3 * 29 + 10));
+        assert_eq!(start.elapsed(), seconds(3 * 29 + 10));
     }
 
     #[test]
     fn the_last_piece_is_a_copy() {
-        let whole = Bytes::from(vec![7; 2 * PIECE + 1]);
-        let mut second = cut(&mut whole.clone()).expect("more");
-        let mut last = cut(&mut second).expect("more");
+        let whole = Bytes::from(vec![7; 2 * MAX_CHUNK_BYTES + 1]);
+        let mut second = split_frame(&mut whole.clone()).expect("more");
+        let mut last = split_frame(&mut second).expect("more");
         assert_eq!([&second, &last].map(|piece| whole.as_ptr_range().contains(&piece.as_ptr())), [true, false]);
-        assert_eq!((second.len(), last.len(), cut(&mut last)), (PIECE, 1, None));
+        assert_eq!((second.len(), last.len(), split_frame(&mut last)), (MAX_CHUNK_BYTES, 1, None));
     }
 }

@@ -17,7 +17,7 @@ pub fn object(value: &Value) -> Option<Vec<u8>> {
 
 fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
     if kind == "PartialObjectMetadata" {
-        return Some(protobuf::field(METADATA, &encoded(&value["metadata"], &named(OBJECT_META)?)?));
+        return Some(protobuf::field(METADATA, &encoded(&value["metadata"], &schema_by_name(OBJECT_META)?)?));
     }
     let schemas = Schemas::builtin();
     let node = schemas.get(&Gvk::from_type(version, kind)).filter(|node| protobuf::has_message(node))?;
@@ -30,14 +30,14 @@ pub fn encoded(value: &Value, node: &Node) -> Option<Vec<u8>> {
 }
 
 /// Looks up the schema of a type that is not a kind, by its OpenAPI definition name.
-pub fn named(definition: &str) -> Option<Node> {
+pub fn schema_by_name(definition: &str) -> Option<Node> {
     let definition = Schemas::builtin().definition(definition)?.clone();
     Some(Node { shape: Shape::Ref(definition), description: None })
 }
 
 /// The message of a `PartialObjectMetadata`.
-pub fn partial(metadata: &[u8]) -> Vec<u8> {
-    let node = named(OBJECT_META).expect("it is built in");
+pub fn partial_object_metadata(metadata: &[u8]) -> Vec<u8> {
+    let node = schema_by_name(OBJECT_META).expect("it is built in");
     protobuf::field(METADATA, &protobuf::encode(metadata, &node).expect("it is a JSON object"))
 }
 

@@ -6,7 +6,7 @@ use daemon::yaml_scalars::{self, OddDecimal};
 use serde_json::Value;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
-use super::body::MAX_BODY;
+use super::body::MAX_BODY_BYTES;
 
 /// The most nodes in a document with its aliases expanded. Each takes up to 300 bytes of memory.
 const MAX_NODES: usize = 250_000;
@@ -48,14 +48,14 @@ pub fn duplicate_keys(yaml: &str) -> Option<String> {
 /// Returns the first document, which is all that upstream reads. In YAML, a line that starts with the marker always
 /// separates documents.
 fn first_document(text: &str) -> &str {
-    let (mut length, mut begun) = (0, false);
+    let (mut length, mut start) = (0, false);
     for line in text.split_inclusive(['\n', '\r']) {
-        if begun
+        if start
             && line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(|c| c.is_ascii_whitespace()))
         {
             break;
         }
-        begun |= !matches!(line.trim_start_matches('\u{feff}').trim_start().chars().next(), None | Some('#' | '%'));
+        start |= !matches!(line.trim_start_matches('\u{feff}').trim_start().chars().next(), None | Some('#' | '%'));
         length += line.len();
     }
     &text[..length]
@@ -63,7 +63,7 @@ fn first_document(text: &str) -> &str {
 
 /// Aliases are limited by their expanded size, not by their number per anchor.
 fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
-    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY };
+    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY_BYTES };
     let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: repeated, budget: bounds };
     serde_saphyr::from_str_with_options(text, options)
 }

@@ -6,7 +6,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use sha2::{Digest as _, Sha256};
 
-use super::{Counters, Gauges, Labelled, plain};
+use super::{Counters, Gauges, Labelled, family};
 use crate::identity;
 
 /// Returns a digest in the format of metric labels.
@@ -18,7 +18,7 @@ pub struct Reloads {
     server: String,
     count: Counters<2>,
     last: Labelled<2, Gauge<f64, AtomicU64>>,
-    in_force: Gauges<2>,
+    active_digest: Gauges<2>,
 }
 
 impl Reloads {
@@ -27,37 +27,37 @@ impl Reloads {
         let [by_status, by_hash] = ["status", "hash"].map(|other| ["apiserver_id_hash", other]);
         Self {
             server: sha256(identity::own_name().as_bytes()),
-            count: plain(
+            count: family(
                 r,
                 &name("automatic_reloads"),
                 "Number of automatic reloads of the configuration file",
                 by_status,
             ),
-            last: plain(
+            last: family(
                 r,
                 &name("automatic_reload_last_timestamp_seconds"),
                 "Unix time of the last automatic reload of the configuration file",
                 by_status,
             ),
-            in_force: plain(r, &name("last_config_info"), "Hash of the configuration file in use", by_hash),
+            active_digest: family(r, &name("last_config_info"), "Hash of the configuration file in use", by_hash),
         }
     }
 
-    pub fn uses(&self, digest: &str) {
-        self.in_force.clear();
-        self.in_force.of([self.server.clone().into(), digest.to_owned().into()]).set(1);
+    pub fn set_active_digest(&self, digest: &str) {
+        self.active_digest.clear();
+        self.active_digest.of([self.server.clone().into(), digest.to_owned().into()]).set(1);
     }
 
     pub fn succeeded(&self, digest: &str) {
-        self.uses(digest);
-        self.note("success");
+        self.set_active_digest(digest);
+        self.record("success");
     }
 
     pub fn failed(&self) {
-        self.note("failure");
+        self.record("failure");
     }
 
-    fn note(&self, status: &'static str) {
+    fn record(&self, status: &'static str) {
         let values = || [self.server.clone().into(), status.into()];
         self.last.of(values()).set(jiff::Timestamp::now().as_duration().as_secs_f64());
         self.count.of(values()).inc();
@@ -69,7 +69,7 @@ pub struct Transformations(Counters<4>);
 impl Transformations {
     pub fn register(r: &mut Registry) -> Self {
         let names = ["resource", "status", "transformation_type", "transformer_prefix"];
-        Self(plain(
+        Self(family(
             r,
             "apiserver_storage_transformation_operations",
             "Number of encryptions and decryptions of stored values",
@@ -77,11 +77,11 @@ impl Transformations {
         ))
     }
 
-    /// Counts a transformation. `way` is `to_storage` or `from_storage`. An empty prefix means no encryption.
-    pub fn note(&self, (group, plural): (&str, &str), way: &'static str, prefix: &str, is_done: bool) {
+    /// Counts a transformation. `direction` is `to_storage` or `from_storage`. An empty prefix means no encryption.
+    pub fn record(&self, (group, plural): (&str, &str), direction: &'static str, prefix: &str, is_done: bool) {
         let resource = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };
         let status = if is_done { "OK" } else { "unknown-non-grpc" };
         let prefix = if prefix.is_empty() { "identity" } else { prefix };
-        self.0.of([resource.into(), status.into(), way.into(), prefix.to_owned().into()]).inc();
+        self.0.of([resource.into(), status.into(), direction.into(), prefix.to_owned().into()]).inc();
     }
 }

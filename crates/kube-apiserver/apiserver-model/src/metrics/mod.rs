@@ -76,7 +76,7 @@ impl<const N: usize, M: Clone, C: MetricConstructor<M>> Labelled<N, M, C> {
     }
 
     /// Removes the series whose `group` and `resource` labels `is_gone` selects.
-    pub fn forget(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
+    pub fn remove_resources(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
         let [group, resource] = ["group", "resource"].map(|label| self.names.iter().position(|name| *name == label));
         let Some((group, resource)) = group.zip(resource) else { return };
         let mut series = self.series.0.write();
@@ -106,7 +106,7 @@ impl MetricConstructor<Histogram> for Buckets {
 }
 
 /// Registers a family of counters or gauges. The exposition adds `_total` to the name of a counter.
-pub fn plain<const N: usize, M>(
+pub fn family<const N: usize, M>(
     registry: &mut Registry,
     name: &str,
     help: &str,
@@ -132,7 +132,7 @@ pub fn histograms<const N: usize>(
     Labelled { names, series, constructor: Buckets(buckets) }
 }
 
-pub fn truth(value: bool) -> Text {
+pub fn bool_label(value: bool) -> Text {
     if value { "true" } else { "false" }.into()
 }
 

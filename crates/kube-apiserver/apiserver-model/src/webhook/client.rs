@@ -27,7 +27,7 @@ const MAX_CLIENTS: usize = 256;
 /// A response may contain a base64-encoded patch as large as a whole object.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// How much of a webhook's error response is quoted.
-const MAX_QUOTED: usize = 2048;
+const MAX_QUOTED_BYTES: usize = 2048;
 
 #[derive(Default)]
 pub struct Clients {
@@ -37,7 +37,7 @@ pub struct Clients {
 
 impl Clients {
     /// Returns clients that reach Services through the cluster network, and URLs through the control plane network.
-    pub fn via(egress: Egress) -> Self {
+    pub fn with_egress(egress: Egress) -> Self {
         Self { pool: Mutex::default(), egress }
     }
 
@@ -70,7 +70,7 @@ impl Clients {
             return Ok(response.into_body());
         }
         let call = failed(outbound::describe_status(&url, &response));
-        Err(Error::Answer(format!("{} ({call})", refusal(response.status(), response.body()))))
+        Err(Error::Answer(format!("{} ({call})", error_message(response.status(), response.body()))))
     }
 
     fn client(&self, ca: &str, to: &Address, user: Option<&(Uuid, User)>) -> Result<Client, String> {
@@ -78,7 +78,8 @@ impl Clients {
         if let Some(known) = self.pool.lock().get(&key) {
             return Ok(known.clone());
         }
-        let mut settings = routed(Settings::trusting(trusted(&decoded(ca)?)?), &self.egress.dialer(to.network));
+        let mut settings =
+            with_dialer(Settings::trusting(trusted_cas(&decode_ca_bundle(ca)?)?), &self.egress.dialer(to.network));
         settings.server_name = Some(to.name.clone());
         settings.user = user.map(|(_, user)| user.clone()).unwrap_or_default();
         if to.network == Network::Cluster {
@@ -105,7 +106,7 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// Connects with `dialer`. An egress selector's proxy takes precedence over `HTTPS_PROXY`.
-pub(super) fn routed(mut settings: Settings, dialer: &Dialer) -> Settings {
+pub(super) fn with_dialer(mut settings: Settings, dialer: &Dialer) -> Settings {
     settings.dial = Dial::new(dialer.clone());
     if dialer.is_direct() { settings.or_env_proxy() } else { settings }
 }
@@ -124,17 +125,17 @@ pub(super) async fn fetch(
     response.map_err(|error| error.to_string())
 }
 
-fn decoded(ca: &str) -> Result<Vec<u8>, String> {
+fn decode_ca_bundle(ca: &str) -> Result<Vec<u8>, String> {
     base64::prelude::BASE64_STANDARD.decode(ca).map_err(|e| format!("caBundle: {e}"))
 }
 
 /// Returns a verifier for a `caBundle`, or for the system's CAs if it is empty.
 pub fn verifier(bundle: &[u8]) -> Result<Arc<Servers>, String> {
-    Servers::new(trusted(bundle)?).map(Arc::new).map_err(|e| format!("caBundle: {e}"))
+    Servers::new(trusted_cas(bundle)?).map(Arc::new).map_err(|e| format!("caBundle: {e}"))
 }
 
 /// Parses a PEM bundle. Returns the system's CAs if it is empty.
-pub(super) fn trusted(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(super) fn trusted_cas(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     if bundle.is_empty() {
         let found = Some(outbound::system_roots()).filter(|roots| !roots.is_empty());
         return found.ok_or_else(|| "tls: no caBundle is set and no system CA certificates were found".to_owned());
@@ -145,8 +146,8 @@ pub(super) fn trusted(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, Str
 }
 
 /// Returns client-go's message for an error response.
-fn refusal(status: StatusCode, body: &[u8]) -> String {
-    let body = &body[..body.len().min(MAX_QUOTED)];
+fn error_message(status: StatusCode, body: &[u8]) -> String {
+    let body = &body[..body.len().min(MAX_QUOTED_BYTES)];
     let object: Value = serde_json::from_slice(body).unwrap_or_default();
     if let Some(message) = object["message"].as_str().filter(|_| object["kind"] == "Status") {
         return message.to_owned();

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_webhook_is() {
+    fn webhook_addresses_are_resolved() {
         check(&json!({"url": "https://a//x/"}), ["https://a/x?timeout=7s", "https://a/x?timeout=7s", "a"]);
         check(&json!({"url": "HTTPS://a/X"}), ["https://a/X?timeout=7s", "https://a/X?timeout=7s", "a"]);
         check(

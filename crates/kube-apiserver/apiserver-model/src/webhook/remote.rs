@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::client::{fetch, routed, trusted};
+use super::client::{fetch, trusted_cas, with_dialer};
 use crate::egress::Dialer;
 
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -41,12 +41,12 @@ impl Remote {
     }
 
     /// Returns a client for any server that these CAs, or the system's if there are none, have certified.
-    pub fn trusting(ca_pem: &str, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
-        Self::new(Settings::trusting(trusted(ca_pem.as_bytes()).map_err(anyhow::Error::msg)?), timeout, dialer)
+    pub fn with_cas(ca_pem: &str, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
+        Self::new(Settings::trusting(trusted_cas(ca_pem.as_bytes()).map_err(anyhow::Error::msg)?), timeout, dialer)
     }
 
     fn new(settings: Settings, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
-        let client = Client::new(routed(settings, dialer), &format!("kube-apiserver/{}", daemon::VERSION))?;
+        let client = Client::new(with_dialer(settings, dialer), &format!("kube-apiserver/{}", daemon::VERSION))?;
         Ok(Self { client, url: String::new(), options: Options::new(timeout, MAX_RESPONSE_BYTES) })
     }
 
@@ -67,7 +67,10 @@ impl Remote {
     /// Posts a review and decodes the response. An empty response is null.
     pub async fn post(&self, json: impl Into<Bytes>) -> Result<Value, String> {
         let request = Request::post(&self.url).header(header::CONTENT_TYPE, "application/json");
-        self.send(request, json.into()).await.map(parse).map_err(|why| format!("Post {:?}: {why}", shown(&self.url)))
+        self.send(request, json.into())
+            .await
+            .map(parse)
+            .map_err(|why| format!("Post {:?}: {why}", display_url(&self.url)))
     }
 
     pub async fn get(&self, url: &str) -> Result<Value, String> {
@@ -76,7 +79,7 @@ impl Remote {
 
     /// Returns the body of a successful GET without parsing it.
     pub async fn get_bytes(&self, url: &str) -> Result<Bytes, String> {
-        self.send(Request::get(url), Bytes::new()).await.map_err(|why| format!("Get {:?}: {why}", shown(url)))
+        self.send(Request::get(url), Bytes::new()).await.map_err(|why| format!("Get {:?}: {why}", display_url(url)))
     }
 
     async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Bytes, String> {
@@ -90,7 +93,7 @@ impl Remote {
     }
 }
 
-fn shown(url: &str) -> String {
+fn display_url(url: &str) -> String {
     url.parse().map_or_else(|_| url.to_owned(), |url| outbound::redacted(&url))
 }
 
@@ -103,12 +106,12 @@ fn parse(body: Bytes) -> Value {
 pub struct ResponseCache(Mutex<HashMap<[u8; 32], (Value, Instant)>>);
 
 impl ResponseCache {
-    /// Returns the status of a review, from the cache or the webhook. `life` gives the time for which it is cached.
-    pub async fn ask(
+    /// Returns the status of a review, from the cache or the webhook. `ttl` gives the time for which it is cached.
+    pub async fn get_or_fetch(
         &self,
         remote: &Remote,
         review: &Value,
-        life: impl FnOnce(&Value) -> Duration,
+        ttl: impl FnOnce(&Value) -> Duration,
     ) -> Result<Value, String> {
         let review = review.to_string();
         let key = Sha256::digest(&review).into();
@@ -116,13 +119,13 @@ impl ResponseCache {
             return Ok(status.clone());
         }
         let Some(status) = remote.post(review).await?.get("status").filter(|status| status.is_object()).cloned() else {
-            return Err(format!("Post {:?}: the webhook response has no status", shown(&remote.url)));
+            return Err(format!("Post {:?}: the webhook response has no status", display_url(&remote.url)));
         };
         let mut known = self.0.lock();
         if known.len() >= MAX_CACHED {
             known.clear();
         }
-        known.insert(key, (status.clone(), Instant::now() + life(&status)));
+        known.insert(key, (status.clone(), Instant::now() + ttl(&status)));
         Ok(status)
     }
 }

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_counts() {
+    fn the_most_specific_host_pattern_wins() {
         let user = |name: &str| (name.to_owned(), (Uuid::new_v4(), User::default()));
         let users = Users(["a.n.svc", "*.n.svc", "*.svc:8443", "b.io:443", "*"].map(user).into());
         for (authority, expected) in [

@@ -16,19 +16,19 @@ use jiff::Timestamp;
 use schema::Schemas;
 use serde_json::{Value, json};
 
-use super::policy::{Extent, Level, Stage};
+use super::policy::{AuditScope, Level, Stage};
 use super::{Auditor, Receipt, status};
 
 /// A larger response is omitted, and the event says so.
-const MAX_RESPONSE: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// The limit in characters on strings that a client controls, so that it cannot flood the log and rotate older events
 /// away.
-pub(super) const MAX_TEXT: usize = 512;
+pub(super) const MAX_TEXT_CHARS: usize = 512;
 /// Upstream's limit on the user agent, in characters.
 const MAX_USER_AGENT: usize = 1024;
 /// Limits on the annotations from webhooks and policies: their number, and the characters of each.
 const MAX_ANNOTATIONS: usize = 256;
-const MAX_ANNOTATION: usize = 32 << 10;
+const MAX_ANNOTATION_CHARS: usize = 32 << 10;
 
 /// The parts of a request that every audit event records.
 pub(crate) struct RequestHead<'a> {
@@ -44,12 +44,12 @@ pub(crate) struct RequestHead<'a> {
 
 pub struct AuditContext {
     auditor: Arc<Auditor>,
-    extent: Extent,
+    scope: AuditScope,
     event: Value,
     /// Whether the bodies are API objects. Other bodies are not recorded.
     has_objects: bool,
     /// The user has authenticated, so long error messages are recorded.
-    is_known: bool,
+    is_authenticated: bool,
     /// Authentication failed. As in upstream, such a request has one event, of the stage `ResponseStarted`.
     is_unauthenticated: bool,
     is_complete: bool,
@@ -59,8 +59,8 @@ fn now() -> String {
     format!("{:.6}", Timestamp::now())
 }
 
-fn cut(text: &str) -> String {
-    text.chars().take(MAX_TEXT).collect()
+fn truncate(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
 }
 
 fn user_agent(header: &str) -> String {
@@ -71,7 +71,7 @@ fn user_agent(header: &str) -> String {
 }
 
 /// Returns the source IPs. Only the last is reliable; the others come from headers that the client or a proxy sets.
-fn sources(forwarded: &str, real: &str, peer: IpAddr) -> Vec<IpAddr> {
+fn source_ips(forwarded: &str, real: &str, peer: IpAddr) -> Vec<IpAddr> {
     let mut all: Vec<IpAddr> = forwarded.split(',').filter_map(|hop| hop.trim().parse().ok()).take(16).collect();
     let real = real.parse::<IpAddr>().ok().filter(|real| !all.contains(real));
     all.extend(real);
@@ -89,17 +89,17 @@ impl AuditContext {
         user: Option<&User>,
     ) -> Option<(Self, Receipt)> {
         let (info, nobody) = (request.info, User::default());
-        let extent = auditor.policy.extent(user.unwrap_or(&nobody), info)?;
-        let sources = sources(request.forwarded_for, request.real_ip, request.peer);
+        let scope = auditor.policy.scope(user.unwrap_or(&nobody), info)?;
+        let sources = source_ips(request.forwarded_for, request.real_ip, request.peer);
         // The URI contains the command of an `exec`, which must be recorded in full.
-        let (uri, is_known) = (
+        let (uri, is_authenticated) = (
             request.uri.path_and_query().map_or("", |uri| uri.as_str()),
             user.is_some_and(|user| user.in_group(AUTHENTICATED)),
         );
         let mut event = json!({
-            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": extent.level,
+            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": scope.level,
             "auditID": String::from_utf8_lossy(request.audit_id.as_bytes()),
-            "requestURI": if is_known { uri.to_owned() } else { cut(uri) }, "verb": cut(&info.verb),
+            "requestURI": if is_authenticated { uri.to_owned() } else { truncate(uri) }, "verb": truncate(&info.verb),
             "user": user.map_or_else(|| json!({}), user_info), "sourceIPs": sources,
             "userAgent": user_agent(request.user_agent),
             "requestReceivedTimestamp": format!("{:.6}", request.now),
@@ -113,15 +113,15 @@ impl AuditContext {
             ("subresource", &info.subresource),
         ];
         for (key, value) in parts.into_iter().filter(|(_, value)| info.is_resource && !value.is_empty()) {
-            event["objectRef"][key] = cut(value).into();
+            event["objectRef"][key] = truncate(value).into();
         }
         let has_objects = info.is_resource && !info.is_long_running();
         let mut audit_context = Self {
             auditor: auditor.clone(),
-            extent,
+            scope,
             event,
             has_objects,
-            is_known,
+            is_authenticated,
             is_unauthenticated: user.is_none(),
             is_complete: false,
         };
@@ -134,32 +134,33 @@ impl AuditContext {
     }
 
     /// Records impersonation. `constraint` is the constrained impersonation mode that allowed it, if any.
-    pub fn impersonates(&mut self, user: &User, constraint: Option<&str>) {
+    pub fn record_impersonation(&mut self, user: &User, constraint: Option<&str>) {
         self.event["impersonatedUser"] = user_info(user);
         if let Some(mode) = constraint {
             self.event["authenticationMetadata"] = json!({"impersonationConstraint": format!("impersonate:{mode}")});
         }
     }
 
-    pub fn decided(&mut self, decision: &Decision) {
-        let notes = &mut self.event["annotations"];
-        notes["authorization.k8s.io/decision"] = if decision.allowed { "allow" } else { "forbid" }.into();
-        notes["authorization.k8s.io/reason"] = decision.reason.as_str().into();
+    pub fn record_decision(&mut self, decision: &Decision) {
+        let annotations = &mut self.event["annotations"];
+        annotations["authorization.k8s.io/decision"] = if decision.allowed { "allow" } else { "forbid" }.into();
+        annotations["authorization.k8s.io/reason"] = decision.reason.as_str().into();
     }
 
     /// Adds an annotation from admission. A retry of the write overwrites it.
     pub fn annotate(&mut self, key: String, value: String) {
-        let notes = &mut self.event["annotations"];
+        let annotations = &mut self.event["annotations"];
         // A webhook can have any name, including one that collides with the authorizer's annotations.
-        if notes.as_object().is_none_or(|all| all.len() < MAX_ANNOTATIONS) && !key.starts_with("authorization.k8s.io/")
+        if annotations.as_object().is_none_or(|all| all.len() < MAX_ANNOTATIONS)
+            && !key.starts_with("authorization.k8s.io/")
         {
-            notes[cut(&key)] = value.chars().take(MAX_ANNOTATION).collect::<String>().into();
+            annotations[truncate(&key)] = value.chars().take(MAX_ANNOTATION_CHARS).collect::<String>().into();
         }
     }
 
     /// Returns whether the audit level allows recording parts of the request object.
-    pub fn shows_requests(&self) -> bool {
-        self.extent.level >= Level::Request
+    pub fn records_request_body(&self) -> bool {
+        self.scope.level >= Level::Request
     }
 
     fn needs_name(&self) -> bool {
@@ -169,8 +170,8 @@ impl AuditContext {
     /// Records a request body that is not an object, or was not decoded as one. A body that cannot be parsed here is
     /// recorded as text, because the server may still accept it, for example with an out-of-range number in an unknown
     /// field.
-    pub fn received(&mut self, media_type: &str, body: &Bytes) {
-        if self.has_objects && (self.needs_name() || self.shows_requests()) && !body.is_empty() {
+    pub fn record_raw_body(&mut self, media_type: &str, body: &Bytes) {
+        if self.has_objects && (self.needs_name() || self.records_request_body()) && !body.is_empty() {
             let object = parsed(&media_type.to_ascii_lowercase(), body);
             self.record_request(&object.unwrap_or_else(|| json!({"raw": String::from_utf8_lossy(body)})));
         }
@@ -181,7 +182,7 @@ impl AuditContext {
         for field in ["namespace", "uid", "resourceVersion"] {
             let value = object["metadata"][field].as_str().unwrap_or_default();
             if self.has_objects && !value.is_empty() && self.event["objectRef"][field].is_null() {
-                self.event["objectRef"][field] = cut(value).into();
+                self.event["objectRef"][field] = truncate(value).into();
             }
         }
         self.record_request(object);
@@ -189,36 +190,40 @@ impl AuditContext {
 
     fn record_request(&mut self, object: &Value) {
         if let Some(name) = object["metadata"]["name"].as_str().filter(|_| self.has_objects && self.needs_name()) {
-            self.event["objectRef"]["name"] = cut(name).into();
+            self.event["objectRef"]["name"] = truncate(name).into();
         }
-        if self.has_objects && self.shows_requests() {
-            self.event["requestObject"] = self.shown(object.clone());
+        if self.has_objects && self.records_request_body() {
+            self.event["requestObject"] = self.omit_managed_fields(object.clone());
         }
     }
 
     fn failed(&mut self, error: &ApiError) {
         let resource = &self.event["objectRef"]["resource"];
         let has_credentials = resource == "secrets" || resource == "tokenreviews";
-        let may_quote = self.shows_requests() || !has_credentials;
-        let mut status = status::of_error(error, may_quote, if self.is_known { MAX_ANNOTATION } else { MAX_TEXT });
+        let may_quote = self.records_request_body() || !has_credentials;
+        let mut status = status::of_error(
+            error,
+            may_quote,
+            if self.is_authenticated { MAX_ANNOTATION_CHARS } else { MAX_TEXT_CHARS },
+        );
         self.event["responseStatus"] = status.clone();
-        if self.extent.level == Level::RequestResponse {
+        if self.scope.level == Level::RequestResponse {
             (status["kind"], status["apiVersion"]) = ("Status".into(), "v1".into());
             self.event["responseObject"] = status;
         }
     }
 
     /// Records the status of the response, and its object at level `RequestResponse`.
-    pub fn answered(&mut self, result: &mut Result<Reply, ApiError>) {
+    pub fn record_response(&mut self, result: &mut Result<Reply, ApiError>) {
         let reply = match result {
             Ok(reply) => reply,
             Err(error) => return self.failed(error),
         };
         self.event["responseStatus"] = status::of_reply(reply, self.event["verb"].as_str().unwrap_or_default());
-        if self.has_objects && self.extent.level == Level::RequestResponse {
+        if self.has_objects && self.scope.level == Level::RequestResponse {
             let content_type = reply.content_type.to_str().unwrap_or_default();
-            match gathered(&mut reply.payload).and_then(|body| parsed(content_type, &body)) {
-                Some(object) => self.event["responseObject"] = self.shown(object),
+            match buffer_response(&mut reply.payload).and_then(|body| parsed(content_type, &body)) {
+                Some(object) => self.event["responseObject"] = self.omit_managed_fields(object),
                 None => self.event["annotations"]["audit.k8s.io/truncated"] = "true".into(),
             }
         }
@@ -235,8 +240,8 @@ impl AuditContext {
         self.write(if self.is_unauthenticated { Stage::ResponseStarted } else { Stage::ResponseComplete })
     }
 
-    fn shown(&self, mut object: Value) -> Value {
-        if self.extent.omits_managed_fields {
+    fn omit_managed_fields(&self, mut object: Value) -> Value {
+        if self.scope.omits_managed_fields {
             let forget = |of: &mut Value| {
                 drop(of.get_mut("metadata").and_then(Value::as_object_mut).map(|all| all.remove("managedFields")))
             };
@@ -249,7 +254,7 @@ impl AuditContext {
     }
 
     fn write(&mut self, stage: Stage) -> Receipt {
-        if self.extent.omitted.contains(&stage) {
+        if self.scope.omitted.contains(&stage) {
             return Receipt::default();
         }
         self.event["stage"] = json!(stage);
@@ -278,7 +283,7 @@ fn parsed(content_type: &str, body: &Bytes) -> Option<Value> {
     } else if content_type.contains("yaml") {
         yaml::read(body).ok().map(|(object, _)| object)
     } else {
-        serde_json::from_slice(&body::as_text(body.clone())).ok()
+        serde_json::from_slice(&body::replace_invalid_utf8(body.clone())).ok()
     }
 }
 
@@ -305,14 +310,14 @@ fn from_protobuf(body: &[u8]) -> Option<Value> {
 }
 
 /// Buffers and returns the whole response, unless it is too long. The client receives it either way.
-fn gathered(payload: &mut Payload) -> Option<Bytes> {
+fn buffer_response(payload: &mut Payload) -> Option<Bytes> {
     if let Payload::Parts(_) = payload {
         let Payload::Parts(mut rest) = std::mem::replace(payload, Payload::Bytes(Bytes::new())) else { return None };
         let mut begin = Vec::new();
         while let Some(piece) = rest.next() {
             begin.extend_from_slice(&piece);
-            if begin.len() > MAX_RESPONSE {
-                *payload = Parts::written(std::iter::once(begin.into()).chain(rest));
+            if begin.len() > MAX_RESPONSE_BYTES {
+                *payload = Parts::unsized_payload(std::iter::once(begin.into()).chain(rest));
                 return None;
             }
         }
@@ -334,7 +339,7 @@ mod tests {
 
     #[test]
     fn sources_end_with_the_peer() {
-        let of = |forwarded, real| json!(sources(forwarded, real, [1, 1, 1, 1].into()));
+        let of = |forwarded, real| json!(source_ips(forwarded, real, [1, 1, 1, 1].into()));
         assert_eq!(of("::2", "::3"), json!(["::2", "::3", "1.1.1.1"]));
         assert_eq!(of("::2, 1.1.1.1", "::2"), json!(["::2", "1.1.1.1"]));
     }

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use flate2::write::GzEncoder;
 use jiff::{SignedDuration, Timestamp};
 
-const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
+const TIMESTAMP_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
 /// Zero is no limit.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ fn compressed_path(path: &Path) -> PathBuf {
 }
 
 /// Runs `work` and only logs a failure, because failed housekeeping loses no event.
-fn try_to(what: &str, path: &Path, work: fn(&Path) -> io::Result<()>) {
+fn run_logging_error(what: &str, path: &Path, work: fn(&Path) -> io::Result<()>) {
     if let Some(error) = work(path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         tracing::warn!(path = %path.display(), %error, "failed to {what} rotated audit log file");
     }
@@ -92,7 +92,7 @@ impl Log {
         let before = format!("{}-", self.path.file_stem().unwrap_or_default().display());
         let after = self.path.extension().map(|extension| format!(".{}", extension.display())).unwrap_or_default();
         let (path, name) = (std::path::absolute(&self.path)?, |stamp: &str| format!("{before}{stamp}{after}"));
-        match fs::rename(&path, path.with_file_name(name(&now.strftime(STAMP).to_string()))) {
+        match fs::rename(&path, path.with_file_name(name(&now.strftime(TIMESTAMP_FORMAT).to_string()))) {
             // Another program has already rotated the file.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => self.file = Some(open(&path)?),
@@ -101,7 +101,8 @@ impl Log {
             |name: &str| Some(name.trim_end_matches(".gz").strip_prefix(&before)?.strip_suffix(&after)?.to_owned());
         let all =
             fs::read_dir(path.parent().unwrap_or(&path))?.filter_map(|entry| stamp(entry.ok()?.file_name().to_str()?));
-        let stamps = BTreeSet::from_iter(all.filter(|stamp| jiff::civil::DateTime::strptime(STAMP, stamp).is_ok()));
+        let stamps =
+            BTreeSet::from_iter(all.filter(|stamp| jiff::civil::DateTime::strptime(TIMESTAMP_FORMAT, stamp).is_ok()));
         self.prune_rotated(stamps.into_iter().rev().map(|stamp| (path.with_file_name(name(&stamp)), stamp)), now);
         Ok(())
     }
@@ -111,17 +112,17 @@ impl Log {
         let (Limits { backups, days, compresses, .. }, mut kept) = (self.limits, Vec::new());
         let oldest = now.checked_sub(SignedDuration::from_hours(24 * i64::from(days))).unwrap_or(Timestamp::UNIX_EPOCH);
         for (nth, (path, stamp)) in all.enumerate() {
-            if backups > 0 && nth >= backups || days > 0 && stamp < oldest.strftime(STAMP).to_string() {
+            if backups > 0 && nth >= backups || days > 0 && stamp < oldest.strftime(TIMESTAMP_FORMAT).to_string() {
                 [compressed_path(&path), path]
                     .iter()
-                    .for_each(|path| try_to("remove", path, |path| fs::remove_file(path)));
+                    .for_each(|path| run_logging_error("remove", path, |path| fs::remove_file(path)));
             } else {
                 kept.push(path);
             }
         }
         // If compression is still running, these files are compressed at the next rotation.
         if compresses && self.compressor.as_ref().is_none_or(JoinHandle::is_finished) {
-            let work = move || kept.iter().for_each(|path| try_to("compress", path, compress));
+            let work = move || kept.iter().for_each(|path| run_logging_error("compress", path, compress));
             self.compressor = std::thread::Builder::new().name("audit-packer".into()).spawn(work).ok();
         }
     }

@@ -34,9 +34,9 @@ pub use self::context::AuditContext;
 
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit on all events that are queued for the webhook.
-const WAITING_BYTES: usize = 64 << 20;
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 /// How long shutdown waits for the last events to be sent.
-const FLUSH: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Mode {
@@ -121,7 +121,7 @@ pub struct Flags {
 pub struct Auditor {
     policy: Policy,
     log: Option<Mutex<Log>>,
-    webhook: Option<(mpsc::Sender<webhook::Waiting>, Arc<Semaphore>)>,
+    webhook: Option<(mpsc::Sender<webhook::QueuedEvent>, Arc<Semaphore>)>,
     log_mode: Mode,
     webhook_mode: Mode,
     /// The size limit of one event, in bytes.
@@ -166,9 +166,10 @@ impl Flags {
         let log = self.audit_log_path.as_ref().map(open).transpose()?.map(Mutex::new);
         let (events, lost, stop, tasks) = Default::default();
         let (log_mode, webhook_mode) = (self.audit_log_mode, self.audit_webhook_mode);
-        let most = |truncates, bytes| if truncates { bytes } else { usize::MAX };
-        let log_max_bytes = most(self.audit_log_truncate_enabled, self.audit_log_truncate_max_event_size);
-        let webhook_max_bytes = most(self.audit_webhook_truncate_enabled, self.audit_webhook_truncate_max_event_size);
+        let max_bytes = |truncates, bytes| if truncates { bytes } else { usize::MAX };
+        let log_max_bytes = max_bytes(self.audit_log_truncate_enabled, self.audit_log_truncate_max_event_size);
+        let webhook_max_bytes =
+            max_bytes(self.audit_webhook_truncate_enabled, self.audit_webhook_truncate_max_event_size);
         let mut auditor = Auditor {
             policy,
             log,
@@ -194,7 +195,7 @@ impl Flags {
             let sender = self.sender(file, dialer, auditor.lost("webhook"))?;
             let (queue, waiting) = mpsc::channel(self.audit_webhook_batch_buffer_size.get().try_into()?);
             auditor.tasks.spawn(sender.run(waiting, auditor.stop.clone()));
-            auditor.webhook = Some((queue, Arc::new(Semaphore::new(WAITING_BYTES))));
+            auditor.webhook = Some((queue, Arc::new(Semaphore::new(MAX_QUEUED_BYTES))));
         }
         Ok(Some(Arc::new(auditor)))
     }
@@ -222,9 +223,9 @@ impl Flags {
             max_size: self.audit_webhook_batch_max_size.get(),
             full_bytes: room.min(webhook::BATCH_BYTES),
             max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },
-            pace: if is_throttled { Duration::from_secs_f64(qps.recip()) } else { Duration::ZERO },
+            batch_interval: if is_throttled { Duration::from_secs_f64(qps.recip()) } else { Duration::ZERO },
             burst: self.audit_webhook_batch_throttle_burst.get().into(),
-            tries: if is_awaited { 1 } else { webhook::TRIES },
+            tries: if is_awaited { 1 } else { webhook::MAX_ATTEMPTS },
             backoff: self.audit_webhook_initial_backoff,
             lost,
         })
@@ -240,7 +241,7 @@ impl Auditor {
         let (mut receipt, line) = (Receipt::default(), format!("{event}\n"));
         self.events.inc();
         let write = |log: &Mutex<Log>| {
-            let line = fitted(event, &line, self.log_max_bytes)
+            let line = truncate_event(event, &line, self.log_max_bytes)
                 .context("event exceeds --audit-log-truncate-max-event-size")?;
             anyhow::Ok(log.lock().write(line.as_bytes(), jiff::Timestamp::now())?)
         };
@@ -252,7 +253,7 @@ impl Auditor {
         if let Some((queue, room)) = &self.webhook {
             let (delivered, delivery) = oneshot::channel();
             receipt.delivery = (self.webhook_mode != Mode::Batch).then_some((delivery, self.webhook_mode));
-            let Some(line) = fitted(event, &line, self.webhook_max_bytes) else {
+            let Some(line) = truncate_event(event, &line, self.webhook_max_bytes) else {
                 self.lost("truncate").inc();
                 return receipt;
             };
@@ -268,24 +269,24 @@ impl Auditor {
     pub async fn flush(&self) {
         self.stop.cancel();
         self.tasks.close();
-        if tokio::time::timeout(FLUSH, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(FLUSH_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::error!("timed out flushing to the audit webhook at shutdown; remaining events dropped");
         }
     }
 }
 
-/// Returns the event's line, reduced to at most `most` bytes. It first drops the objects, then truncates the strings,
+/// Returns the event's line, reduced to at most `max_bytes` bytes. It first drops the objects, then truncates the strings,
 /// some of which the client controls.
-fn fitted<'a>(event: &Value, line: &'a str, most: usize) -> Option<Cow<'a, str>> {
-    if line.len() <= most {
+fn truncate_event<'a>(event: &Value, line: &'a str, max_bytes: usize) -> Option<Cow<'a, str>> {
+    if line.len() <= max_bytes {
         return Some(line.into());
     }
     let kept = event.as_object()?.iter().filter(|(key, _)| !matches!(key.as_str(), "requestObject" | "responseObject"));
     let mut short = Value::Object(kept.map(|(key, value)| (key.clone(), value.clone())).collect());
     short["annotations"]["audit.k8s.io/truncated"] = "true".into();
-    let fits = |event: &Value| Some(format!("{event}\n")).filter(|line| line.len() <= most).map(Cow::from);
+    let fits = |event: &Value| Some(format!("{event}\n")).filter(|line| line.len() <= max_bytes).map(Cow::from);
     fits(&short).or_else(|| {
-        status::shorten(&mut short, context::MAX_TEXT);
+        status::shorten(&mut short, context::MAX_TEXT_CHARS);
         fits(&short)
     })
 }

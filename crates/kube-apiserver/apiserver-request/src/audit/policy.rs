@@ -71,7 +71,7 @@ struct Resources {
 
 /// How much of one request is recorded.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Extent {
+pub struct AuditScope {
     pub level: Level,
     pub omitted: Vec<Stage>,
     pub omits_managed_fields: bool,
@@ -89,9 +89,9 @@ impl Policy {
         Ok(policy)
     }
 
-    pub fn extent(&self, user: &User, info: &RequestInfo) -> Option<Extent> {
-        let rule = self.rules.iter().find(|rule| rule.fits(user, info)).filter(|rule| rule.level != Level::None)?;
-        Some(Extent {
+    pub fn scope(&self, user: &User, info: &RequestInfo) -> Option<AuditScope> {
+        let rule = self.rules.iter().find(|rule| rule.matches(user, info)).filter(|rule| rule.level != Level::None)?;
+        Some(AuditScope {
             level: rule.level,
             omitted: [&self.omit_stages[..], &rule.omit_stages].concat(),
             omits_managed_fields: rule.omit_managed_fields.unwrap_or(self.omit_managed_fields),
@@ -100,8 +100,8 @@ impl Policy {
 }
 
 /// Returns whether any entry matches. An empty list matches everything.
-fn among(list: &[String], fits: impl Fn(&str) -> bool) -> bool {
-    list.is_empty() || list.iter().any(|entry| fits(entry))
+fn matches_any(list: &[String], matches: impl Fn(&str) -> bool) -> bool {
+    list.is_empty() || list.iter().any(|entry| matches(entry))
 }
 
 impl Rule {
@@ -125,32 +125,32 @@ impl Rule {
         !self.resources.is_empty() || !self.namespaces.is_empty()
     }
 
-    fn fits(&self, user: &User, info: &RequestInfo) -> bool {
+    fn matches(&self, user: &User, info: &RequestInfo) -> bool {
         let is_path = |url: &str| url.strip_suffix('*').map_or(url == info.path, |begin| info.path.starts_with(begin));
         let is_target = if self.names_resources() {
             info.is_resource
-                && among(&self.namespaces, |namespace| namespace == info.namespace)
-                && (self.resources.is_empty() || self.resources.iter().any(|resources| resources.fit(info)))
+                && matches_any(&self.namespaces, |namespace| namespace == info.namespace)
+                && (self.resources.is_empty() || self.resources.iter().any(|resources| resources.matches(info)))
         } else {
-            among(&self.non_resource_urls, |url| !info.is_resource && is_path(url))
+            matches_any(&self.non_resource_urls, |url| !info.is_resource && is_path(url))
         };
         is_target
-            && among(&self.users, |name| name == user.name)
-            && among(&self.user_groups, |group| user.in_group(group))
-            && among(&self.verbs, |verb| verb == info.verb)
+            && matches_any(&self.users, |name| name == user.name)
+            && matches_any(&self.user_groups, |group| user.in_group(group))
+            && matches_any(&self.verbs, |verb| verb == info.verb)
     }
 }
 
 impl Resources {
-    fn fit(&self, info: &RequestInfo) -> bool {
+    fn matches(&self, info: &RequestInfo) -> bool {
         let is_resource = |name: &str| match name.split_once('/') {
             None => name == "*" || name == info.resource && info.subresource.is_empty(),
             Some((resource, "*")) => resource == info.resource,
             Some((resource, sub)) => (resource == "*" || resource == info.resource) && sub == info.subresource,
         };
         (self.group == "*" || self.group == info.group)
-            && among(&self.resources, is_resource)
-            && among(&self.resource_names, |name| name == info.name)
+            && matches_any(&self.resources, is_resource)
+            && matches_any(&self.resource_names, |name| name == info.name)
     }
 }
 
@@ -172,8 +172,8 @@ mod tests {
         .expect("a policy");
         let check = |user: &str, path: &str, expected: Option<Level>| {
             let info = RequestInfo::parse(&http::Method::GET, path, &Query::parse(""));
-            let extent = policy.extent(&User { name: user.into(), ..User::default() }, &info);
-            assert_eq!(extent.map(|extent| extent.level), expected, "{path}");
+            let scope = policy.scope(&User { name: user.into(), ..User::default() }, &info);
+            assert_eq!(scope.map(|scope| scope.level), expected, "{path}");
         };
         check("quiet", "/healthz", None);
         check("u", "/healthz", Some(Level::Metadata));

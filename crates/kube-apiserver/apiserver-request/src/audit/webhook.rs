@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Upstream's number of attempts.
-pub const TRIES: u32 = 5;
+pub const MAX_ATTEMPTS: u32 = 5;
 /// A batch is sent as soon as it reaches this size.
 pub const BATCH_BYTES: usize = 4 << 20;
 
@@ -21,7 +21,7 @@ pub struct Sender {
     pub full_bytes: usize,
     pub max_wait: Duration,
     /// The interval between batches. After an idle period, `burst` batches may be sent without it.
-    pub pace: Duration,
+    pub batch_interval: Duration,
     pub burst: u32,
     pub tries: u32,
     pub backoff: Duration,
@@ -29,20 +29,21 @@ pub struct Sender {
 }
 
 /// A queued event: its JSON, its reservation of the queue's memory, and a channel that reports its delivery.
-pub type Waiting = (String, tokio::sync::OwnedSemaphorePermit, tokio::sync::oneshot::Sender<()>);
+pub type QueuedEvent = (String, tokio::sync::OwnedSemaphorePermit, tokio::sync::oneshot::Sender<()>);
 
 impl Sender {
     /// Sends batches until `stop` is cancelled, then sends the remaining events at once.
-    pub async fn run(self, mut events: Receiver<Waiting>, stop: CancellationToken) {
+    pub async fn run(self, mut events: Receiver<QueuedEvent>, stop: CancellationToken) {
         // The time up to which the batches sent so far have used up the rate limit.
         let mut spent = Instant::now();
         loop {
-            let early = spent.saturating_duration_since(Instant::now()).saturating_sub(self.pace * (self.burst - 1));
+            let early =
+                spent.saturating_duration_since(Instant::now()).saturating_sub(self.batch_interval * (self.burst - 1));
             if !early.is_zero() {
                 stop.run_until_cancelled(tokio::time::sleep(early)).await;
             }
-            let batch = self.gather(&mut events, &stop).await;
-            spent = spent.max(Instant::now()) + self.pace;
+            let batch = self.next_batch(&mut events, &stop).await;
+            spent = spent.max(Instant::now()) + self.batch_interval;
             if batch.is_empty() {
                 return;
             }
@@ -63,7 +64,7 @@ impl Sender {
         }
     }
 
-    async fn gather(&self, events: &mut Receiver<Waiting>, stop: &CancellationToken) -> Vec<Waiting> {
+    async fn next_batch(&self, events: &mut Receiver<QueuedEvent>, stop: &CancellationToken) -> Vec<QueuedEvent> {
         let (mut batch, mut bytes, mut due) = (Vec::new(), 0, Instant::now());
         while batch.len() < self.max_size && bytes <= self.full_bytes {
             let event = tokio::select! {

@@ -15,13 +15,13 @@ pub struct Schema {
     pub uid: String,
     pub level: String,
     precedence: i32,
-    by: Distinguisher,
+    distinguisher: Distinguisher,
     rules: Vec<PolicyRulesWithSubjects>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Distinguisher {
-    /// All its requests are one flow.
+    /// All requests of the FlowSchema form one flow.
     Nothing,
     User,
     Namespace,
@@ -42,7 +42,7 @@ impl Schema {
             uid: object.metadata.uid.unwrap_or_default(),
             level: spec.priority_level_configuration.name,
             precedence: spec.matching_precedence.unwrap_or_default(),
-            by: match spec.distinguisher_method.as_ref().map(|method| method.type_.as_str()) {
+            distinguisher: match spec.distinguisher_method.as_ref().map(|method| method.type_.as_str()) {
                 Some("ByUser") => Distinguisher::User,
                 Some("ByNamespace") => Distinguisher::Namespace,
                 _ => Distinguisher::Nothing,
@@ -53,7 +53,7 @@ impl Schema {
 
     pub fn matches(&self, user: &User, info: &RequestInfo) -> bool {
         self.rules.iter().any(|rules| {
-            rules.subjects.iter().any(|subject| is(subject, user))
+            rules.subjects.iter().any(|subject| subject_matches(subject, user))
                 && if info.is_resource {
                     rules.resource_rules.iter().flatten().any(|rule| covers(rule, info))
                 } else {
@@ -62,20 +62,20 @@ impl Schema {
         })
     }
 
-    /// Which flow of the schema a request belongs to.
+    /// Returns the hash that identifies the request's flow within this FlowSchema.
     pub fn flow(&self, user: &User, info: &RequestInfo) -> u64 {
-        let by = match self.by {
+        let distinguisher = match self.distinguisher {
             Distinguisher::Nothing => "",
             Distinguisher::User => &user.name,
             Distinguisher::Namespace => &info.namespace,
         };
         let mut hasher = std::hash::DefaultHasher::new();
-        (&self.name, by).hash(&mut hasher);
+        (&self.name, distinguisher).hash(&mut hasher);
         hasher.finish()
     }
 }
 
-fn is(subject: &Subject, user: &User) -> bool {
+fn subject_matches(subject: &Subject, user: &User) -> bool {
     let any = |name: &str, wanted: &str| name == "*" || name == wanted;
     match subject.kind.as_str() {
         "User" => subject.user.as_ref().is_some_and(|named| any(&named.name, &user.name)),
@@ -88,7 +88,7 @@ fn is(subject: &Subject, user: &User) -> bool {
     }
 }
 
-fn has(list: &[String], wanted: &str) -> bool {
+fn matches_any(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == "*" || item == wanted)
 }
 
@@ -99,9 +99,12 @@ fn covers(rule: &ResourcePolicyRule, info: &RequestInfo) -> bool {
     };
     let place = match info.namespace.as_str() {
         "" => rule.cluster_scope == Some(true),
-        namespace => has(rule.namespaces.as_deref().unwrap_or_default(), namespace),
+        namespace => matches_any(rule.namespaces.as_deref().unwrap_or_default(), namespace),
     };
-    has(&rule.verbs, &info.verb) && has(&rule.api_groups, &info.group) && rule.resources.iter().any(names) && place
+    matches_any(&rule.verbs, &info.verb)
+        && matches_any(&rule.api_groups, &info.group)
+        && rule.resources.iter().any(names)
+        && place
 }
 
 fn covers_path(rule: &NonResourcePolicyRule, info: &RequestInfo) -> bool {
@@ -112,7 +115,7 @@ fn covers_path(rule: &NonResourcePolicyRule, info: &RequestInfo) -> bool {
             .strip_prefix(url)
             .is_some_and(|below| below.is_empty() || below.starts_with('/') || url.ends_with('/')),
     };
-    has(&rule.verbs, &info.verb) && rule.non_resource_urls.iter().any(fits)
+    matches_any(&rule.verbs, &info.verb) && rule.non_resource_urls.iter().any(fits)
 }
 
 #[cfg(test)]

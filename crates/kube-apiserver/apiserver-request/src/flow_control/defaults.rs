@@ -13,7 +13,7 @@ pub fn levels() -> Vec<Value> {
         let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lends, "limitResponse": response});
         object("PriorityLevelConfiguration", name, json!({"type": "Limited", "limited": limited}))
     };
-    let queue = |queues: i32, hand: i32| json!({"type": "Queue", "queuing": {"queues": queues, "handSize": hand, "queueLengthLimit": 50}});
+    let queue = |queues: i32, hand_size: i32| json!({"type": "Queue", "queuing": {"queues": queues, "handSize": hand_size, "queueLengthLimit": 50}});
     let exempt = json!({"type": "Exempt", "exempt": {"nominalConcurrencyShares": 0, "lendablePercent": 0}});
     vec![
         object("PriorityLevelConfiguration", "exempt", exempt),
@@ -40,17 +40,17 @@ pub fn schemas() -> Vec<Value> {
     let probes = json!([{"subjects": everybody(), "nonResourceRules":
         [{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]}]);
     vec![
-        schema("exempt", "exempt", 1, "", all(groups(&["system:masters"]))),
-        schema("catch-all", "catch-all", 10_000, "ByUser", all(everybody())),
+        schema("exempt", "exempt", 1, "", match_all(groups(&["system:masters"]))),
+        schema("catch-all", "catch-all", 10_000, "ByUser", match_all(everybody())),
         schema("probes", "exempt", 2, "", probes),
-        schema("system-leader-election", "leader-election", 100, "ByUser", of(leaders, json!([leases()]))),
-        schema("system-node-high", "node-high", 400, "ByUser", of(groups(&["system:nodes"]), node_rules)),
-        schema("system-nodes", "system", 500, "ByUser", all(groups(&["system:nodes"]))),
-        schema("kube-controller-manager", "workload-high", 800, "ByNamespace", all(manager)),
-        schema("kube-scheduler", "workload-high", 800, "ByNamespace", all(users(&["system:kube-scheduler"]))),
-        schema("kube-system-service-accounts", "workload-high", 900, "ByNamespace", all(accounts())),
-        schema("service-accounts", "workload-low", 9000, "ByUser", all(groups(&["system:serviceaccounts"]))),
-        schema("global-default", "global-default", 9900, "ByUser", all(everybody())),
+        schema("system-leader-election", "leader-election", 100, "ByUser", rule_set(leaders, json!([leases()]))),
+        schema("system-node-high", "node-high", 400, "ByUser", rule_set(groups(&["system:nodes"]), node_rules)),
+        schema("system-nodes", "system", 500, "ByUser", match_all(groups(&["system:nodes"]))),
+        schema("kube-controller-manager", "workload-high", 800, "ByNamespace", match_all(manager)),
+        schema("kube-scheduler", "workload-high", 800, "ByNamespace", match_all(users(&["system:kube-scheduler"]))),
+        schema("kube-system-service-accounts", "workload-high", 900, "ByNamespace", match_all(accounts())),
+        schema("service-accounts", "workload-low", 9000, "ByUser", match_all(groups(&["system:serviceaccounts"]))),
+        schema("global-default", "global-default", 9900, "ByUser", match_all(everybody())),
     ]
 }
 
@@ -94,12 +94,12 @@ fn resources(verbs: &[&str], group: &str, resources: &[&str], cluster: bool) -> 
 }
 
 /// Returns the rules that match all requests of these subjects.
-fn all(subjects: Value) -> Value {
+fn match_all(subjects: Value) -> Value {
     let resources = resources(&["*"], "*", &["*"], true);
     json!([{"subjects": subjects, "resourceRules": [resources],
         "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}]}])
 }
 
-fn of(subjects: Value, resources: Value) -> Value {
+fn rule_set(subjects: Value, resources: Value) -> Value {
     json!([{"subjects": subjects, "resourceRules": resources}])
 }

@@ -34,5 +34,5 @@ pub fn check_mandatory(kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let why = format!("spec of '{name}' must equal the fixed value");
     let changed = (object["spec"] != fixed_spec(&wanted, object))
         .then(|| Error::invalid(&Path::new("spec"), object["spec"].clone(), &why));
-    validation::refuse(kind, object, &ErrorList::from_iter(changed))
+    validation::require_valid(kind, object, &ErrorList::from_iter(changed))
 }

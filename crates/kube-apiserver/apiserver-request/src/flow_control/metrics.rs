@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use api::table::Text;
-use apiserver_model::metrics::{Counters, GaugeGuard, Gauges, Histograms, histograms, plain, truth};
+use apiserver_model::metrics::{Counters, GaugeGuard, Gauges, Histograms, bool_label, family, histograms};
 use prometheus_client::registry::Registry;
 
-const FLOW: [&str; 2] = ["priority_level", "flow_schema"];
-const WAITS: &[f64] = &[0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0];
+const LABELS: [&str; 2] = ["priority_level", "flow_schema"];
+const WAIT_BUCKETS: &[f64] = &[0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0];
 
 /// The priority level and the FlowSchema of a request.
 pub struct FlowLabels {
@@ -20,7 +20,7 @@ impl FlowLabels {
         [self.priority_level.clone().into(), self.flow_schema.clone().into()]
     }
 
-    fn and(&self, third: Text) -> [Text; 3] {
+    fn values_with(&self, third: Text) -> [Text; 3] {
         let [level, schema] = self.values();
         [level, schema, third]
     }
@@ -31,27 +31,32 @@ pub struct FlowMetrics {
     rejected: Counters<3>,
     queued: Gauges<2>,
     executing: Gauges<2>,
-    seated: Gauges<2>,
+    seats: Gauges<2>,
     waited: Histograms<3>,
 }
 
 impl FlowMetrics {
     pub fn register(r: &mut Registry) -> Self {
         let name = |what: &str| format!("apiserver_flowcontrol_{what}");
-        let and = |third| [FLOW[0], FLOW[1], third];
+        let and = |third| [LABELS[0], LABELS[1], third];
         let help = "Time in seconds that requests waited in an API Priority and Fairness queue";
         Self {
-            dispatched: plain(r, &name("dispatched_requests"), "Number of requests dispatched by flow control", FLOW),
-            rejected: plain(
+            dispatched: family(
+                r,
+                &name("dispatched_requests"),
+                "Number of requests dispatched by flow control",
+                LABELS,
+            ),
+            rejected: family(
                 r,
                 &name("rejected_requests"),
                 "Number of requests rejected by flow control",
                 and("reason"),
             ),
-            queued: plain(r, &name("current_inqueue_requests"), "Number of requests in flow control queues", FLOW),
-            executing: plain(r, &name("current_executing_requests"), "Number of requests currently executing", FLOW),
-            seated: plain(r, &name("current_executing_seats"), "Number of seats used by executing requests", FLOW),
-            waited: histograms(r, &name("request_wait_duration_seconds"), help, and("execute"), WAITS),
+            queued: family(r, &name("current_inqueue_requests"), "Number of requests in flow control queues", LABELS),
+            executing: family(r, &name("current_executing_requests"), "Number of requests currently executing", LABELS),
+            seats: family(r, &name("current_executing_seats"), "Number of seats used by executing requests", LABELS),
+            waited: histograms(r, &name("request_wait_duration_seconds"), help, and("execute"), WAIT_BUCKETS),
         }
     }
 
@@ -60,7 +65,7 @@ impl FlowMetrics {
     }
 
     pub fn rejected(&self, labels: &FlowLabels, reason: &str) {
-        self.rejected.of(labels.and(reason.to_owned().into())).inc();
+        self.rejected.of(labels.values_with(reason.to_owned().into())).inc();
     }
 
     pub fn queued(&self, labels: &FlowLabels) -> GaugeGuard {
@@ -68,11 +73,11 @@ impl FlowMetrics {
     }
 
     pub fn executing(&self, labels: &FlowLabels, seats: usize) -> [GaugeGuard; 2] {
-        let seats = GaugeGuard::by(self.seated.of(labels.values()), i64::try_from(seats).unwrap_or(i64::MAX));
+        let seats = GaugeGuard::by(self.seats.of(labels.values()), i64::try_from(seats).unwrap_or(i64::MAX));
         [GaugeGuard::new(self.executing.of(labels.values())), seats]
     }
 
     pub fn waited(&self, labels: &FlowLabels, execute: bool, since: Instant) {
-        self.waited.of(labels.and(truth(execute))).observe(since.elapsed().as_secs_f64());
+        self.waited.of(labels.values_with(bool_label(execute))).observe(since.elapsed().as_secs_f64());
     }
 }

@@ -31,9 +31,9 @@ pub use self::report::SeatLimits;
 
 /// A list takes one more seat for each this many objects.
 const OBJECTS_PER_SEAT: usize = 100;
-const MAX_WIDTH: usize = 10;
+const MAX_SEATS_PER_REQUEST: usize = 10;
 /// A request waits for a seat for at most this fraction (1/N) of its timeout.
-const WAITING_PART: u32 = 4;
+const WAIT_TIMEOUT_DIVISOR: u32 = 4;
 /// Requests that may wait for slow webhooks without a seat, as a multiple of the total number of seats.
 const PARKED_PER_SEAT: usize = 4;
 
@@ -54,11 +54,11 @@ struct Config {
 
 struct Level {
     uid: String,
-    /// `None`: its requests never wait.
+    /// `None` for an exempt level, whose requests never wait.
     limits: Option<Limits>,
 }
 
-/// How a request was classified, for the headers of its answer.
+/// The FlowSchema and priority level of a request, for the response headers.
 #[derive(Clone, Debug)]
 pub struct Classified {
     pub schema_uid: HeaderValue,
@@ -71,7 +71,7 @@ pub struct Seat {
     level: String,
     hash: u64,
     width: usize,
-    taken: Instant,
+    acquired_at: Instant,
     _counted: [GaugeGuard; 2],
 }
 
@@ -85,7 +85,7 @@ impl Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         let mut seats = self.flow.seats.lock();
-        seats.charge(&self.level, self.hash, self.width, self.taken.elapsed());
+        seats.charge(&self.level, self.hash, self.width, self.acquired_at.elapsed());
         let started = seats.release(&self.level, self.width);
         drop(seats);
         self.flow.wake(started);
@@ -129,7 +129,7 @@ impl Flow {
         user: &User,
         info: &RequestInfo,
         objects: usize,
-        patience: Duration,
+        timeout: Duration,
         metrics: &FlowMetrics,
     ) -> (Option<Classified>, Result<Option<Seat>, ApiError>) {
         let config = self.config.load_full();
@@ -148,7 +148,7 @@ impl Flow {
             return (Some(classified), Ok(None));
         };
         let width = width(info, objects).min(limits.seats.max(1));
-        let entered = self.seat(labels, schema.flow(user, info), width, patience / WAITING_PART, metrics).await;
+        let entered = self.seat(labels, schema.flow(user, info), width, timeout / WAIT_TIMEOUT_DIVISOR, metrics).await;
         (Some(classified), entered.map(Some))
     }
 
@@ -182,12 +182,13 @@ impl Flow {
             SeatDecision::Refused(reason) => return refused(reason),
             SeatDecision::Wait => {
                 let _counted = metrics.queued(&labels);
-                let mut place = QueueEntry { flow: self, level: &labels.priority_level, id, width, settled: false };
+                let mut place =
+                    QueueEntry { flow: self, level: &labels.priority_level, id, width, has_left_queue: false };
                 let waited = tokio::time::timeout(patience, started).await;
                 if waited.is_err() && place.leave() {
                     return refused("time-out");
                 }
-                place.settled = true;
+                place.has_left_queue = true;
             }
         }
         metrics.dispatched(&labels);
@@ -198,7 +199,7 @@ impl Flow {
             level: labels.priority_level,
             hash: flow,
             width,
-            taken: Instant::now(),
+            acquired_at: Instant::now(),
             _counted: counted,
         })
     }
@@ -218,7 +219,7 @@ struct QueueEntry<'a> {
     level: &'a str,
     id: u64,
     width: usize,
-    settled: bool,
+    has_left_queue: bool,
 }
 
 impl QueueEntry<'_> {
@@ -231,14 +232,14 @@ impl QueueEntry<'_> {
             (seats.leave(self.level, &self.id), seats.release(self.level, 0))
         };
         self.flow.wake(started);
-        self.settled |= waited;
+        self.has_left_queue |= waited;
         waited
     }
 }
 
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
-        if !self.settled && !self.leave() {
+        if !self.has_left_queue && !self.leave() {
             let started = self.flow.seats.lock().release(self.level, self.width);
             self.flow.wake(started);
         }
@@ -246,7 +247,7 @@ impl Drop for QueueEntry<'_> {
 }
 
 fn width(info: &RequestInfo, objects: usize) -> usize {
-    if info.verb == "list" { objects.div_ceil(OBJECTS_PER_SEAT).clamp(1, MAX_WIDTH) } else { 1 }
+    if info.verb == "list" { objects.div_ceil(OBJECTS_PER_SEAT).clamp(1, MAX_SEATS_PER_REQUEST) } else { 1 }
 }
 
 fn shares(level: &PriorityLevelConfiguration) -> i32 {
@@ -265,7 +266,7 @@ fn limits(level: &PriorityLevelConfiguration, total: usize, all: i64) -> Option<
         let number = |value: Option<i32>| count(value.unwrap_or(1).into()).max(1);
         Queuing {
             queues: number(queuing.queues),
-            hand: number(queuing.hand_size),
+            hand_size: number(queuing.hand_size),
             length: number(queuing.queue_length_limit),
         }
     });
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_too_long_is_refused_and_who_leaves_costs_nothing() {
+    async fn timeouts_reject_and_cancellations_free_their_place() {
         let health = daemon::health::Health::new();
         let (flow, metrics) = (flow(1), health.metrics().register(FlowMetrics::register));
         let user = User { name: "ann".to_owned(), groups: vec!["system:authenticated".to_owned()], ..User::default() };

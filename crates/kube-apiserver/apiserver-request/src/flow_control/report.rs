@@ -59,9 +59,9 @@ impl Flow {
     }
 }
 
-fn level(text: &mut String, Load { name, used, leaving, queues, .. }: &Load) -> std::fmt::Result {
+fn level(text: &mut String, Load { name, used, is_quiescing, queues, .. }: &Load) -> std::fmt::Result {
     let (active, waiting) = (queues.iter().filter(|waiting| **waiting > 0).count(), queues.iter().sum::<usize>());
-    writeln!(text, "{name}, {active}, {}, {leaving}, {waiting}, {used}", waiting + used == 0)
+    writeln!(text, "{name}, {active}, {}, {is_quiescing}, {waiting}, {used}", waiting + used == 0)
 }
 
 fn queues(text: &mut String, Load { name, queues, .. }: &Load) -> std::fmt::Result {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The seat time that is charged at dispatch, before the request's duration is known.
-const ADVANCE_US: u64 = 1000;
+const INITIAL_CHARGE_US: u64 = 1000;
 
 /// The configured limits of a priority level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Limits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Queuing {
     pub queues: usize,
-    pub hand: usize,
+    pub hand_size: usize,
     pub length: usize,
 }
 
@@ -55,7 +55,7 @@ struct Level<T> {
     /// The virtual time: the seat time of the queue that was served last.
     clock: u64,
     /// Set when the level's configuration is deleted. The level is removed after its last request.
-    leaving: bool,
+    is_quiescing: bool,
 }
 
 #[derive(Debug)]
@@ -69,11 +69,11 @@ pub struct Seats<T> {
 pub struct Load {
     pub name: String,
     pub nominal: usize,
-    /// The seats when it lends all that it may. `upper` is the seats when it borrows all that it may.
+    /// The level's seats when it lends as many as it may. `upper` is the same for borrowing.
     pub lower: usize,
     pub upper: usize,
     pub used: usize,
-    pub leaving: bool,
+    pub is_quiescing: bool,
     /// The number of requests in each queue.
     pub queues: Vec<usize>,
 }
@@ -95,7 +95,7 @@ impl<T: PartialEq> Seats<T> {
     /// Applies a new configuration. Queued requests keep their position. Returns the tickets of those that may now run.
     pub fn configure(&mut self, limits: BTreeMap<String, Limits>) -> Vec<T> {
         for (name, level) in &mut self.levels {
-            level.leaving = !limits.contains_key(name);
+            level.is_quiescing = !limits.contains_key(name);
         }
         for (name, limits) in limits {
             let queues = limits.queuing.map_or(0, |queuing| queuing.queues);
@@ -105,29 +105,29 @@ impl<T: PartialEq> Seats<T> {
                 waiting: 0,
                 queues: Vec::new(),
                 clock: 0,
-                leaving: false,
+                is_quiescing: false,
             });
             level.limits = limits;
             while level.queues.len() < queues {
                 level.queues.push(Queue { waiting: VecDeque::new(), seat_time_us: 0 });
             }
         }
-        self.levels.retain(|_, level| !level.is_over());
-        self.start()
+        self.levels.retain(|_, level| !level.is_drained());
+        self.dispatch_queued()
     }
 
     /// Requests `width` seats for a request of `flow`.
     pub fn offer(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> SeatDecision {
-        let free = self.free_for(level, width);
+        let free = self.has_free_seats(level, width);
         let Some(found) = self.levels.get_mut(level) else { return SeatDecision::Run };
         if free && found.waiting == 0 {
             found.used += width;
             return SeatDecision::Run;
         }
         let Some(queuing) = found.limits.queuing else { return SeatDecision::Refused("concurrency-limit") };
-        let hand = shuffle_shard(flow, queuing.queues, queuing.hand);
+        let hand_size = shuffle_shard(flow, queuing.queues, queuing.hand_size);
         let Some(at) =
-            hand.into_iter().min_by_key(|at| (found.queues[*at].waiting.len(), found.queues[*at].seat_time_us))
+            hand_size.into_iter().min_by_key(|at| (found.queues[*at].waiting.len(), found.queues[*at].seat_time_us))
         else {
             return SeatDecision::Refused("concurrency-limit");
         };
@@ -146,9 +146,9 @@ impl<T: PartialEq> Seats<T> {
     /// Charges a flow's queues for `width` seats held for `took`, if other requests are waiting.
     pub fn charge(&mut self, level: &str, flow: u64, width: usize, took: Duration) {
         let Some(level) = self.levels.get_mut(level).filter(|level| level.waiting > 0) else { return };
-        let Some(Queuing { queues, hand, .. }) = level.limits.queuing else { return };
-        let each = (took.as_micros() * width as u128 / hand as u128) as u64;
-        shuffle_shard(flow, queues, hand).into_iter().for_each(|at| level.queues[at].seat_time_us += each);
+        let Some(Queuing { queues, hand_size, .. }) = level.limits.queuing else { return };
+        let each = (took.as_micros() * width as u128 / hand_size as u128) as u64;
+        shuffle_shard(flow, queues, hand_size).into_iter().for_each(|at| level.queues[at].seat_time_us += each);
     }
 
     /// Releases the seats of a finished request. Returns the tickets of the requests that may now run.
@@ -156,8 +156,8 @@ impl<T: PartialEq> Seats<T> {
         if let Some(found) = self.levels.get_mut(level) {
             found.used = found.used.saturating_sub(width);
         }
-        self.levels.retain(|_, level| !level.is_over());
-        self.start()
+        self.levels.retain(|_, level| !level.is_drained());
+        self.dispatch_queued()
     }
 
     /// Removes a request from its queue, and returns whether it was still waiting.
@@ -177,10 +177,10 @@ impl<T: PartialEq> Seats<T> {
         let load = |(name, level): (&String, &Level<T>)| Load {
             name: name.clone(),
             nominal: level.limits.seats,
-            lower: level.own(),
+            lower: level.reserved_seats(),
             upper: level.limits.borrows.map_or(self.total, |borrows| level.limits.seats + borrows),
             used: level.used,
-            leaving: level.leaving,
+            is_quiescing: level.is_quiescing,
             queues: level.queues.iter().map(|queue| queue.waiting.len()).collect(),
         };
         self.levels.iter().map(load).collect()
@@ -193,7 +193,7 @@ impl<T: PartialEq> Seats<T> {
     }
 
     /// Dispatches queued requests, starting with the level that uses the smallest share of its seats.
-    fn start(&mut self) -> Vec<T> {
+    fn dispatch_queued(&mut self) -> Vec<T> {
         let mut started = Vec::new();
         loop {
             let mut waiting: Vec<(&String, &Level<T>)> =
@@ -202,36 +202,36 @@ impl<T: PartialEq> Seats<T> {
             let next = waiting.into_iter().find_map(|(name, level)| {
                 let at = level.next()?;
                 let width = level.queues[at].waiting.front()?.width;
-                self.free_for(name, width).then(|| (name.clone(), at))
+                self.has_free_seats(name, width).then(|| (name.clone(), at))
             });
             let Some((name, at)) = next else { return started };
             started.extend(self.levels.get_mut(&name).and_then(|level| level.take(at)));
         }
     }
 
-    fn free_for(&self, name: &str, width: usize) -> bool {
+    fn has_free_seats(&self, name: &str, width: usize) -> bool {
         let Some(level) = self.levels.get(name) else { return true };
         let Limits { seats, borrows, .. } = level.limits;
         let wanted = level.used + width;
         // A request that needs more seats than its level has runs alone.
-        if wanted <= level.own() || level.used == 0 {
+        if wanted <= level.reserved_seats() || level.used == 0 {
             return true;
         }
         let most = borrows.map_or(self.total, |borrows| seats + borrows);
         let others = self.levels.iter().filter(|(other, _)| *other != name);
-        let taken: usize = others.map(|(_, other)| other.used.max(other.own())).sum();
+        let taken: usize = others.map(|(_, other)| other.used.max(other.reserved_seats())).sum();
         wanted <= most && wanted + taken <= self.total
     }
 }
 
 impl<T> Level<T> {
     /// Returns the seats that the level does not lend.
-    fn own(&self) -> usize {
+    fn reserved_seats(&self) -> usize {
         self.limits.seats.saturating_sub(self.limits.lends)
     }
 
-    fn is_over(&self) -> bool {
-        self.leaving && self.used == 0 && self.waiting == 0
+    fn is_drained(&self) -> bool {
+        self.is_quiescing && self.used == 0 && self.waiting == 0
     }
 
     /// Returns the queue to dispatch from next.
@@ -244,7 +244,7 @@ impl<T> Level<T> {
         let queue = &mut self.queues[at];
         let Waiting { ticket, width } = queue.waiting.pop_front()?;
         self.clock = queue.seat_time_us;
-        queue.seat_time_us += width as u64 * ADVANCE_US;
+        queue.seat_time_us += width as u64 * INITIAL_CHARGE_US;
         self.waiting -= 1;
         self.used += width;
         if self.waiting == 0 {
@@ -255,10 +255,10 @@ impl<T> Level<T> {
     }
 }
 
-/// Shuffle sharding: returns `hand` distinct queues, which are always the same for a hash.
-fn shuffle_shard(mut hash: u64, queues: usize, hand: usize) -> Vec<usize> {
-    let mut dealt: Vec<usize> = Vec::with_capacity(hand);
-    for left in (1..=queues).rev().take(hand) {
+/// Shuffle sharding: returns `hand_size` distinct queues, which are always the same for a hash.
+fn shuffle_shard(mut hash: u64, queues: usize, hand_size: usize) -> Vec<usize> {
+    let mut dealt: Vec<usize> = Vec::with_capacity(hand_size);
+    for left in (1..=queues).rev().take(hand_size) {
         let mut card = usize::try_from(hash % left as u64).expect("less than the number of queues");
         hash /= left as u64;
         // The drawn number is an index among the queues that have not been dealt yet.
@@ -286,15 +286,15 @@ mod tests {
         seats
     }
 
-    const QUEUING: Queuing = Queuing { queues: 8, hand: 2, length: 3 };
+    const QUEUING: Queuing = Queuing { queues: 8, hand_size: 2, length: 3 };
 
     #[test]
-    fn a_hand_has_different_cards() {
+    fn a_shuffle_shard_has_distinct_queues() {
         for hash in 0..500_u64 {
-            let mut hand = shuffle_shard(hash.wrapping_mul(0x9E37_79B9_7F4A_7C15), 16, 6);
-            hand.sort_unstable();
-            hand.dedup();
-            assert!(hand.len() == 6 && hand.iter().all(|card| *card < 16), "{hand:?}");
+            let mut hand_size = shuffle_shard(hash.wrapping_mul(0x9E37_79B9_7F4A_7C15), 16, 6);
+            hand_size.sort_unstable();
+            hand_size.dedup();
+            assert!(hand_size.len() == 6 && hand_size.iter().all(|card| *card < 16), "{hand_size:?}");
         }
         assert_eq!(shuffle_shard(7, 2, 6).len(), 2);
     }
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_flood_does_not_keep_others_waiting() {
-        let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 64, hand: 1, length: 100 })))]);
+        let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 64, hand_size: 1, length: 100 })))]);
         assert_eq!(seats.offer("a", 1, 1, || 0), SeatDecision::Run);
         for n in 1..=50 {
             assert_eq!(seats.offer("a", 1, 1, || n), SeatDecision::Wait);
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn queues_are_bounded_and_can_be_left() {
-        let queuing = Queuing { queues: 1, hand: 1, length: 2 };
+        let queuing = Queuing { queues: 1, hand_size: 1, length: 2 };
         let mut seats = seats(1, &[("a", limits(1, 0, Some(queuing)))]);
         let offers: Vec<SeatDecision> = (0..4).map(|n| seats.offer("a", 1, 1, || n)).collect();
         assert_eq!(
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_goes_lets_its_requests_end() {
+    fn a_deleted_level_finishes_its_requests() {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(QUEUING)))]);
         assert_eq!(seats.offer("a", 1, 1, || 0), SeatDecision::Run);
         assert_eq!(seats.offer("a", 1, 1, || 1), SeatDecision::Wait);
@@ -357,8 +357,8 @@ mod tests {
     }
 
     #[test]
-    fn flows_share_time_and_not_turns() {
-        let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 8, hand: 1, length: 9 })))]);
+    fn flows_share_seat_time_equally() {
+        let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 8, hand_size: 1, length: 9 })))]);
         // One number serves as the flow, its tickets, and the duration of its requests in milliseconds.
         let (mut running, mut slow) = (100, 0);
         [100, 100, 100, 10, 10].into_iter().for_each(|flow| _ = seats.offer("a", flow.into(), 1, || flow));

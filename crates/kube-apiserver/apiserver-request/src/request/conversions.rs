@@ -20,7 +20,7 @@ const MAX_CONVERSIONS: usize = 32;
 pub struct Conversions {
     /// Pairs of an object and its converted form.
     known: Mutex<Vec<(Value, Value)>>,
-    lacking: Mutex<Option<(Value, Arc<Kind>)>>,
+    missing: Mutex<Option<(Value, Arc<Kind>)>>,
 }
 
 impl Conversions {
@@ -28,21 +28,21 @@ impl Conversions {
         let (known, version) = (self.known.lock(), to.row.api_version());
         let found = known.iter().find(|(before, after)| after["apiVersion"] == version && before == object);
         if found.is_none() {
-            self.lacking.lock().get_or_insert_with(|| (object.clone(), to.clone()));
+            self.missing.lock().get_or_insert_with(|| (object.clone(), to.clone()));
         }
         found.map(|(_, after)| after.clone())
     }
 }
 
 /// Repeats `work` until it has all the conversions that it needs, and returns its result.
-pub async fn with_all<T>(api: &dyn WebhookTransport, writer: &Writer<'_>, work: impl Fn() -> T) -> Result<T, ApiError> {
+pub async fn resolve<T>(api: &dyn WebhookTransport, writer: &Writer<'_>, work: impl Fn() -> T) -> Result<T, ApiError> {
     let Some(request) = writer.request else { return Ok(work()) };
-    let Conversions { known, lacking } = &request.conversions;
+    let Conversions { known, missing } = &request.conversions;
     known.lock().clear();
-    lacking.lock().take();
+    missing.lock().take();
     for _ in 0..=MAX_CONVERSIONS {
         let outcome = work();
-        let Some((object, to)) = lacking.lock().take() else { return Ok(outcome) };
+        let Some((object, to)) = missing.lock().take() else { return Ok(outcome) };
         let Some(converter) = &to.converter else { return Ok(outcome) };
         let mut sent = object.clone();
         // An object from which a manager's fields were removed may lack `metadata`.

@@ -29,14 +29,14 @@ use crate::flow_control::{Classified, Seat};
 
 /// The most warnings in a response, because clients limit the size of headers.
 const MAX_WARNINGS: usize = 64;
-/// If all warnings together exceed `LONG_WARNINGS` characters, each is truncated to `CUT_WARNING` and the rest are
-/// dropped, as in upstream.
-const LONG_WARNINGS: usize = 4096;
-const CUT_WARNING: usize = 256;
+/// If all warnings together are longer, each is cut to `TRUNCATED_WARNING_CHARS` and the rest are dropped, as in
+/// upstream.
+const MAX_TOTAL_WARNING_CHARS: usize = 4096;
+const TRUNCATED_WARNING_CHARS: usize = 256;
 /// A larger object may take seconds to validate or to merge.
 const HEAVY_BYTES: usize = 64 << 10;
 /// How long a request keeps its seat while it waits for admission webhooks.
-const SLOW_WEBHOOK: Duration = Duration::from_millis(500);
+const SLOW_WEBHOOK_THRESHOLD: Duration = Duration::from_millis(500);
 
 pub struct Request {
     pub caller: Arc<Caller>,
@@ -111,7 +111,7 @@ impl Request {
     /// Reads the whole body. A second call returns an empty one.
     pub async fn read_body(&self) -> Result<Bytes, ApiError> {
         let body = self.read_unaudited().await?;
-        self.audit(|audit_context| audit_context.received(body::media_type(&self.headers), &body));
+        self.audit(|audit_context| audit_context.record_raw_body(body::media_type(&self.headers), &body));
         Ok(body)
     }
 
@@ -119,7 +119,7 @@ impl Request {
     pub async fn read_unaudited(&self) -> Result<Bytes, ApiError> {
         let Some(incoming) = self.take_body() else { return Ok(Bytes::new()) };
         let body = body::read(incoming).await?;
-        self.weigh(body.len()).await;
+        self.report_work_size(body.len()).await;
         Ok(body)
     }
 
@@ -156,7 +156,7 @@ impl Request {
     }
 
     /// Reports that `bytes` are about to be processed. A large amount marks the request as heavy.
-    pub async fn weigh(&self, bytes: usize) {
+    pub async fn report_work_size(&self, bytes: usize) {
         if bytes > HEAVY_BYTES && !self.is_heavy.swap(true, Ordering::Relaxed) {
             tokio::task::yield_now().await;
         }
@@ -174,9 +174,9 @@ impl Request {
 
     /// Awaits `others`, and excludes the time from the latency for which the server is responsible.
     pub async fn wait_for<T>(&self, others: impl Future<Output = T>) -> T {
-        let begun = Instant::now();
+        let start = Instant::now();
         let outcome = others.await;
-        *self.waited.lock() += begun.elapsed();
+        *self.waited.lock() += start.elapsed();
         outcome
     }
 
@@ -184,7 +184,7 @@ impl Request {
     /// webhook that hangs does not stall the requests it does not match.
     pub async fn wait_for_webhooks<T>(&self, calls: impl Future<Output = T>) -> T {
         let mut calls = std::pin::pin!(self.wait_for(calls));
-        if let Ok(outcome) = tokio::time::timeout(SLOW_WEBHOOK, &mut calls).await {
+        if let Ok(outcome) = tokio::time::timeout(SLOW_WEBHOOK_THRESHOLD, &mut calls).await {
             return outcome;
         }
         self.park();
@@ -226,13 +226,13 @@ impl Request {
 
     pub fn warnings(&self) -> Vec<String> {
         let warnings = self.warnings.lock();
-        let long = warnings.iter().flat_map(|text| text.chars()).nth(LONG_WARNINGS).is_some();
-        let length = if long { CUT_WARNING } else { LONG_WARNINGS };
+        let long = warnings.iter().flat_map(|text| text.chars()).nth(MAX_TOTAL_WARNING_CHARS).is_some();
+        let length = if long { TRUNCATED_WARNING_CHARS } else { MAX_TOTAL_WARNING_CHARS };
         let mut written = 0;
         let fits = |text: &String| {
             let before = written;
             written += text.chars().count();
-            before < LONG_WARNINGS
+            before < MAX_TOTAL_WARNING_CHARS
         };
         warnings.iter().map(|text| text.chars().take(length).collect()).take_while(fits).collect()
     }

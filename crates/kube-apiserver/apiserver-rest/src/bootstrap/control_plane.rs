@@ -20,8 +20,8 @@ use crate::write::{WriteContext, loopback};
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
 /// How often a server renews its endpoint lease, and how long the lease lasts.
 const INTERVAL: Duration = Duration::from_secs(5);
-const SERVER_LIFE: Duration = Duration::from_secs(15);
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+const ENDPOINT_LEASE_TTL: Duration = Duration::from_secs(15);
+const REMOVE_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Upstream's interval.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 
@@ -61,7 +61,7 @@ pub async fn bootstrap(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     });
     ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &with_second_family).await?;
     let ranges = api.kind("networking.k8s.io", "v1", "servicecidrs");
-    loopback::change(api, ranges, "", cluster_ips::DEFAULT_RANGE, Rules::Status, &ready).await?;
+    loopback::change(api, ranges, "", cluster_ips::DEFAULT_RANGE, Rules::Status, &mark_ready).await?;
     cluster_ips::repair(api).await?;
     for (name, value, what) in [
         (
@@ -107,7 +107,7 @@ fn check_ranges(api: &dyn ControlPlaneContext, asked: &[String]) -> Result<(), A
 }
 
 /// Marks the default ServiceCIDR as ready, because it is needed before any controller runs.
-fn ready(old: &Value) -> Value {
+fn mark_ready(old: &Value) -> Value {
     let mut new = old.clone();
     if old["status"]["conditions"].is_null() && old["metadata"]["deletionTimestamp"].is_null() {
         new["status"]["conditions"] = json!([{
@@ -121,7 +121,7 @@ fn ready(old: &Value) -> Value {
 /// Adds a range of the second IP family. Nothing else in the default ServiceCIDR can change.
 fn with_second_family(old: &Value, wanted: &Value) -> Value {
     let grows = old["spec"]["cidrs"] == json!([wanted["spec"]["cidrs"][0]]);
-    with(old, wanted, if grows { &["/spec/cidrs"] } else { &[] })
+    with_fields(old, wanted, if grows { &["/spec/cidrs"] } else { &[] })
 }
 
 /// Periodically repairs the IPAddress objects of Services.
@@ -163,8 +163,8 @@ fn is_incomplete(api: &dyn ControlPlaneContext) -> bool {
 }
 
 /// At shutdown, removes this server from the endpoints of the `kubernetes` Service, if there are others.
-pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
-    leaving.cancelled().await;
+pub async fn remove_own_endpoint(api: &dyn ControlPlaneContext, shutdown_requested: &CancellationToken) {
+    shutdown_requested.cancelled().await;
     let left = async {
         let own = api.advertised().ip().to_string();
         let others = match api.endpoint_reconciler() {
@@ -173,14 +173,14 @@ pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
                 listed_addresses(api).await?.into_iter().filter(|address| *address != own).collect()
             }
             EndpointReconciler::Lease => {
-                api.store().withdraw(&format!("{}{own}", servers(api))).await?;
+                api.store().delete_key(&format!("{}{own}", endpoint_lease_prefix(api))).await?;
                 leased_addresses(api).await?
             }
         };
-        let told: BoxFuture<'_, _> = Box::pin(publish(api, others));
-        told.await
+        let published: BoxFuture<'_, _> = Box::pin(publish(api, others));
+        published.await
     };
-    if !matches!(tokio::time::timeout(LEAVE_TIMEOUT, left).await, Ok(Ok(()))) {
+    if !matches!(tokio::time::timeout(REMOVE_ENDPOINT_TIMEOUT, left).await, Ok(Ok(()))) {
         tracing::warn!(
             "failed to remove this API server from the endpoints of Service default/kubernetes at shutdown; it stays \
              listed until its lease expires"
@@ -189,7 +189,7 @@ pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
 }
 
 /// Returns the key prefix under which each running server has a key named by its address.
-fn servers(api: &dyn ControlPlaneContext) -> String {
+fn endpoint_lease_prefix(api: &dyn ControlPlaneContext) -> String {
     format!("{}/masterleases/", api.store().prefix())
 }
 
@@ -205,7 +205,7 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
             "ports": [{"name": "https", "protocol": "TCP", "port": 443, "targetPort": port}],
         },
     });
-    ensure(api, ("", "v1", "services"), service, &|old, wanted| with(old, wanted, &["/spec/ports"])).await?;
+    ensure(api, ("", "v1", "services"), service, &|old, wanted| with_fields(old, wanted, &["/spec/ports"])).await?;
     let addresses = match api.endpoint_reconciler() {
         EndpointReconciler::None => return Ok(()),
         EndpointReconciler::MasterCount(count) => {
@@ -220,22 +220,22 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
 }
 
 async fn renew_lease(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
-    let key = format!("{}{}", servers(api), api.advertised().ip());
+    let key = format!("{}{}", endpoint_lease_prefix(api), api.advertised().ip());
     // Upstream's servers read the address from the value, not from the key.
     let own = json!({
         "kind": "Endpoints", "apiVersion": "v1", "metadata": {"annotations": {SUPPORT_ANNOTATION: "true"}},
         "subsets": [{"addresses": [{"ip": api.advertised().ip()}]}],
     });
     let own = own.to_string();
-    let announced = api.store().announce(&key, &own, SERVER_LIFE);
+    let announced = api.store().put_with_ttl(&key, &own, ENDPOINT_LEASE_TTL);
     tokio::time::timeout(INTERVAL, announced).await.map_err(|_| store::Error::Timeout)??;
     Ok(())
 }
 
 async fn leased_addresses(api: &dyn ControlPlaneContext) -> Result<Vec<String>, ApiError> {
-    let (prefix, mut all) = (servers(api), Vec::new());
+    let (prefix, mut all) = (endpoint_lease_prefix(api), Vec::new());
     api.store().scan(&prefix, |server| all.extend(server.key.strip_prefix(&prefix).map(str::to_owned))).await?;
-    api.services().note_servers(all.len());
+    api.services().set_server_count(all.len());
     Ok(all)
 }
 
@@ -275,7 +275,7 @@ async fn publish(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<
         },
         "subsets": [{"addresses": each(|ip| json!({"ip": ip})), "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}],
     });
-    ensure(api, ("", "v1", "endpoints"), endpoints, &|old, wanted| with(old, wanted, &["/subsets"])).await?;
+    ensure(api, ("", "v1", "endpoints"), endpoints, &|old, wanted| with_fields(old, wanted, &["/subsets"])).await?;
     let slice = json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
         "metadata": {
@@ -286,11 +286,12 @@ async fn publish(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<
         "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
     });
     let fields = ["/endpoints", "/ports"];
-    ensure(api, ("discovery.k8s.io", "v1", "endpointslices"), slice, &|old, wanted| with(old, wanted, &fields)).await
+    ensure(api, ("discovery.k8s.io", "v1", "endpointslices"), slice, &|old, wanted| with_fields(old, wanted, &fields))
+        .await
 }
 
 /// Returns `old` with the fields at `pointers` taken from `wanted`.
-fn with(old: &Value, wanted: &Value, pointers: &[&str]) -> Value {
+fn with_fields(old: &Value, wanted: &Value, pointers: &[&str]) -> Value {
     let mut new = old.clone();
     for pointer in pointers {
         let (parent, field) = pointer.rsplit_once('/').unwrap_or_default();

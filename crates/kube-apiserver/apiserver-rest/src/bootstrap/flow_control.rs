@@ -34,7 +34,7 @@ pub async fn bootstrap(api: &dyn WriteContext) -> Result<(), ApiError> {
 async fn ensure(api: &dyn WriteContext, plural: &str, wanted: Value) -> Result<(), ApiError> {
     loopback::ensure(api, api.kind(GROUP, "v1", plural), wanted, &|old, wanted| {
         let follows =
-            meta::annotation(old, defaults::AUTOUPDATE).map_or(meta::generation(old) == 1, |said| said != "false");
+            meta::annotation(old, defaults::AUTOUPDATE).map_or(meta::generation(old) == 1, |value| value != "false");
         let mut new = old.clone();
         let follows = follows || defaults::MANDATORY.contains(&meta::name(old));
         if follows {
@@ -53,7 +53,7 @@ pub async fn run(api: &dyn WriteContext, flow: &Flow, stop: CancellationToken) {
         schemas.borrow_and_update();
         levels.borrow_and_update();
         flow.configure(typed(api, SCHEMAS), typed(api, LEVELS));
-        if let Err(error) = settle(api).await {
+        if let Err(error) = reconcile(api).await {
             tracing::warn!(%error, "failed to reconcile FlowSchemas and their status");
         }
         let repair = async {
@@ -80,7 +80,7 @@ fn typed<T: DeserializeOwned>(api: &dyn Listers, path: &str) -> Vec<T> {
 }
 
 /// Recreates deleted mandatory objects, and marks FlowSchemas whose priority level is missing as dangling.
-async fn settle(api: &dyn WriteContext) -> Result<(), ApiError> {
+async fn reconcile(api: &dyn WriteContext) -> Result<(), ApiError> {
     let levels: Vec<PriorityLevelConfiguration> = typed(api, LEVELS);
     let known: BTreeSet<String> = levels.into_iter().filter_map(|level| level.metadata.name).collect();
     let schemas: Vec<FlowSchema> = typed(api, SCHEMAS);
@@ -91,11 +91,12 @@ async fn settle(api: &dyn WriteContext) -> Result<(), ApiError> {
     for schema in &schemas {
         let name = schema.metadata.name.as_deref().unwrap_or_default();
         let level = schema.spec.priority_level_configuration.name.as_str();
-        let condition = dangling(level, known.contains(level));
-        let told = schema.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let mut told = told.filter(|told| told.type_ == "Dangling");
-        if told.any(|told| {
-            [told.status.as_deref(), told.message.as_deref()] == ["status", "message"].map(|of| condition[of].as_str())
+        let condition = dangling_condition(level, known.contains(level));
+        let existing = schema.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let mut existing = existing.filter(|existing| existing.type_ == "Dangling");
+        if existing.any(|existing| {
+            [existing.status.as_deref(), existing.message.as_deref()]
+                == ["status", "message"].map(|of| condition[of].as_str())
         }) {
             continue;
         }
@@ -111,7 +112,7 @@ async fn settle(api: &dyn WriteContext) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn dangling(level: &str, found: bool) -> Value {
+fn dangling_condition(level: &str, found: bool) -> Value {
     let about = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?}");
     let (status, reason, message) = match found {
         true => ("False", "Found", format!("{about} and it exists")),

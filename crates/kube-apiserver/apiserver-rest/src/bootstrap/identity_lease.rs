@@ -14,8 +14,8 @@ use crate::write::{WriteContext, loopback};
 const NAMESPACE: &str = "kube-system";
 const LABEL: &str = "apiserver.kubernetes.io/identity";
 /// Upstream's lifetime.
-const LIFE_SECONDS: i64 = 3600;
-const RENEWAL: Duration = Duration::from_secs(60);
+const LEASE_DURATION_SECONDS: i64 = 3600;
+const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Renews this server's Lease, and deletes those of servers that have stopped.
 pub async fn run(api: &dyn WriteContext, stop: CancellationToken) {
@@ -25,7 +25,7 @@ pub async fn run(api: &dyn WriteContext, stop: CancellationToken) {
         if let Err(error) = renew(api, &host, &holder).await {
             tracing::warn!(%error, "failed to renew the API server identity Lease");
         }
-        if stop.run_until_cancelled(tokio::time::sleep(RENEWAL)).await.is_none() {
+        if stop.run_until_cancelled(tokio::time::sleep(RENEW_INTERVAL)).await.is_none() {
             return;
         }
     }
@@ -42,7 +42,7 @@ async fn renew(api: &dyn WriteContext, host: &str, holder: &str) -> Result<(), A
         "metadata": {
             "name": name(host), "namespace": NAMESPACE, "labels": labels, "annotations": {SUPPORT_ANNOTATION: holder},
         },
-        "spec": {"holderIdentity": holder, "leaseDurationSeconds": LIFE_SECONDS, "renewTime": format!("{now:.6}")},
+        "spec": {"holderIdentity": holder, "leaseDurationSeconds": LEASE_DURATION_SECONDS, "renewTime": format!("{now:.6}")},
     });
     loopback::ensure(api, leases, lease, &|old, wanted| {
         let mut new = old.clone();
@@ -52,14 +52,14 @@ async fn renew(api: &dyn WriteContext, host: &str, holder: &str) -> Result<(), A
     })
     .await?;
     for lease in api.cached("leases").in_namespace(NAMESPACE).iter().map(|entry| entry.value()) {
-        if is_left_behind(&lease, now) && meta::name(&lease) != name(host) {
+        if is_expired(&lease, now) && meta::name(&lease) != name(host) {
             loopback::remove(api, leases, NAMESPACE, meta::name(&lease)).await?;
         }
     }
     Ok(())
 }
 
-fn is_left_behind(lease: &Value, now: Timestamp) -> bool {
+fn is_expired(lease: &Value, now: Timestamp) -> bool {
     let renewed = lease["spec"]["renewTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
     let end = renewed.zip(lease["spec"]["leaseDurationSeconds"].as_i64()).map(|(at, life)| at.as_second() + life);
     lease["metadata"]["labels"][LABEL] == COMPONENT && end.is_none_or(|end| end < now.as_second())
@@ -73,7 +73,7 @@ mod tests {
     fn only_servers_that_have_gone_lose_their_leases() {
         let is_left = |labels: Value, now: &str| {
             let spec = json!({"renewTime": "2026-01-01T00:00:00.000000Z", "leaseDurationSeconds": 3600});
-            is_left_behind(&json!({"metadata": {"labels": labels}, "spec": spec}), now.parse().expect("a time"))
+            is_expired(&json!({"metadata": {"labels": labels}, "spec": spec}), now.parse().expect("a time"))
         };
         assert!(is_left(json!({LABEL: COMPONENT}), "2026-01-01T01:00:01Z"));
         assert!(!is_left(json!({LABEL: COMPONENT}), "2026-01-01T00:59:00Z"));

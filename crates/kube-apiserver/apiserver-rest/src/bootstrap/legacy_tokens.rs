@@ -13,7 +13,7 @@ use crate::write::update::Rules;
 use crate::write::{WriteContext, loopback};
 
 const NAMESPACE: &str = "kube-system";
-const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
+const TRACKING_CONFIG_MAP: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Runs until the server stops.
@@ -30,7 +30,7 @@ fn today() -> String {
 
 /// Keeps the ConfigMap with the date on which tracking began. Tracking restarts if the date is lost.
 async fn maintain_start_date(api: &dyn WriteContext) {
-    let (maps, key) = (api.cached("configmaps"), format!("{NAMESPACE}/{TRACKING}"));
+    let (maps, key) = (api.cached("configmaps"), format!("{NAMESPACE}/{TRACKING_CONFIG_MAP}"));
     let is_valid =
         |map: &Value| map["data"]["since"].as_str().is_some_and(|it| it.parse::<jiff::civil::Date>().is_ok());
     let repair = |old: &Value, wanted: &Value| {
@@ -45,7 +45,7 @@ async fn maintain_start_date(api: &dyn WriteContext) {
             maps.until_changed(&key, Some(entry.revision)).await;
             continue;
         }
-        let metadata = json!({"namespace": NAMESPACE, "name": TRACKING});
+        let metadata = json!({"namespace": NAMESPACE, "name": TRACKING_CONFIG_MAP});
         let wanted = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"since": today()}});
         if let Err(error) = loopback::ensure(api, api.kind("", "v1", "configmaps"), wanted, &repair).await {
             tracing::warn!(%error, "failed to write ConfigMap {key}");

@@ -31,7 +31,7 @@ pub async fn announce(api: &dyn WriteContext, address: SocketAddr, started: Time
         "subsets": [{"addresses": [{"ip": address.ip()}], "ports": [{"port": address.port(), "protocol": "TCP"}]}],
     });
     // Servers on one host have the same identity.
-    Ok(api.store().announce(&format!("{}{id}-{address}", prefix(api)), &value.to_string(), TTL).await?)
+    Ok(api.store().put_with_ttl(&format!("{}{id}-{address}", prefix(api)), &value.to_string(), TTL).await?)
 }
 
 /// Returns the address of each running server, with the revision of its key.

@@ -37,9 +37,9 @@ pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> 
 /// Creates bindings without autoupdate only once: deleting `kubeadm:cluster-admins` is how `admin.conf` is revoked.
 async fn ensure_cluster_bindings(api: &dyn WriteContext, all: &[ClusterRoleBinding]) -> Result<(), ApiError> {
     let (plural, marked) = ("clusterrolebindings", "cluster-admin");
-    let (initial, mut others): (Vec<_>, Vec<_>) = all.iter().map(|binding| json!(binding)).partition(is_left_alone);
+    let (initial, mut others): (Vec<_>, Vec<_>) = all.iter().map(|binding| json!(binding)).partition(is_opted_out);
     let current = objects::current(api, api.kind(GROUP, "v1", plural), "", marked).await?;
-    if current.is_none_or(|it| meta::annotation(&it.value, INITIALIZED).is_none() && !is_left_alone(&it.value)) {
+    if current.is_none_or(|it| meta::annotation(&it.value, INITIALIZED).is_none() && !is_opted_out(&it.value)) {
         ensure_all(api, plural, &initial).await?;
     }
     for binding in others.iter_mut().filter(|binding| meta::name(binding) == marked) {
@@ -72,7 +72,7 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
     let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
     let writer = Writer::loopback();
     let mut current = objects::current(api, kind, &namespace, &name).await?;
-    if current.as_ref().is_some_and(|old| is_left_alone(&old.value) || is_left_alone(&wanted)) {
+    if current.as_ref().is_some_and(|old| is_opted_out(&old.value) || is_opted_out(&wanted)) {
         return Ok(());
     }
     // The built-in subjects, which may include all users, must not get a different role. `roleRef` is immutable, so the
@@ -93,14 +93,14 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
     update::update(api, &writer, &target, &|old| Ok(reconciled(old, &wanted))).await.map(drop)
 }
 
-fn is_left_alone(object: &Value) -> bool {
+fn is_opted_out(object: &Value) -> bool {
     meta::annotation(object, AUTOUPDATE) == Some("false")
 }
 
 /// Returns the existing object, extended by everything in the built-in one.
 fn reconciled(old: &Value, wanted: &Value) -> Value {
     let mut new = old.clone();
-    if is_left_alone(old) {
+    if is_opted_out(old) {
         return new;
     }
     for field in ["labels", "annotations"] {
@@ -157,7 +157,7 @@ async fn aggregate_all(api: &dyn WriteContext) {
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = api::rbac::aggregated_rules(role, &Vec::from_iter(&roles));
-        if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
+        if has_same_rules(role.rules.as_deref().unwrap_or_default(), &rules) {
             continue;
         }
         let name = role.metadata.name.clone().unwrap_or_default();
@@ -178,7 +178,7 @@ async fn aggregate_all(api: &dyn WriteContext) {
 
 /// Compares rules ignoring order, because upstream's controller orders them differently for roles that aggregate each
 /// other.
-fn has_just(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
+fn has_same_rules(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
     have.len() == distinct.len() && distinct.iter().all(|rule| have.contains(rule))
 }
 
@@ -209,10 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn another_order_is_no_reason_to_write() {
+    fn reordered_rules_are_not_rewritten() {
         let rules =
             |verbs: [&str; 2]| verbs.map(|verb| PolicyRule { verbs: vec![verb.into()], ..PolicyRule::default() });
-        assert!(has_just(&rules(["b", "a"]), &rules(["a", "b"])));
-        assert!(!has_just(&rules(["a", "a"]), &rules(["a", "b"])));
+        assert!(has_same_rules(&rules(["b", "a"]), &rules(["a", "b"])));
+        assert!(!has_same_rules(&rules(["a", "a"]), &rules(["a", "b"])));
     }
 }

@@ -26,14 +26,14 @@ fn is_local(ip: IpAddr) -> bool {
 pub fn is_of_pod(api: &dyn Listers, namespace: &str, ip: &str) -> bool {
     let quoted = format!("{ip:?}");
     let pods = api.cached("pods").in_namespace(namespace);
-    let mut mentioning = pods.iter().filter(|pod| pod.mentions(&quoted)).map(|pod| pod.value());
+    let mut mentioning = pods.iter().filter(|pod| pod.body_contains(&quoted)).map(|pod| pod.value());
     mentioning.any(|pod| pod["status"]["podIPs"].as_array().is_some_and(|all| all.iter().any(|own| own["ip"] == ip)))
 }
 
 #[cfg(test)]
 mod tests {
     #[tokio::test]
-    async fn what_only_this_machine_reaches_is_refused() {
+    async fn local_addresses_are_rejected() {
         for host in ["localhost", "127.0.0.2", "::ffff:127.0.0.1", "0.0.0.0", "169.254.169.254", "fe80::1"] {
             assert!(super::check(host).await.is_err(), "{host}");
         }

@@ -19,7 +19,7 @@ use hyper_util::rt::TokioIo;
 use super::{Backend, Destination, LinkRewriter, empty};
 
 /// How much of a backend's error response is quoted.
-const MAX_ERROR: usize = 50 << 10;
+const MAX_ERROR_BYTES: usize = 50 << 10;
 /// How long the two sides may take to switch protocols.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Hop-by-hop headers (RFC 9110, section 7.6.1), and the client's credentials.
@@ -49,7 +49,7 @@ pub async fn stream(
         Some(body) => body.map_err(BoxError::from).boxed_unsync(),
         None => empty(),
     };
-    let mut forwarded = prepared(to, method, path_and_query, body)?;
+    let mut forwarded = build_request(to, method, path_and_query, body)?;
     copy_headers(request, forwarded.headers_mut());
     if request.header("accept").contains("text/html") {
         // Request an uncompressed page, because its links are rewritten.
@@ -60,10 +60,15 @@ pub async fn stream(
 
 /// Sends a GET as the server itself, without any of the client's headers.
 pub async fn get(backend: &Backend, to: &Destination, path_and_query: &str) -> Result<Response<Incoming>, ApiError> {
-    backend.send(to, prepared(to, Method::GET, path_and_query, empty())?).await
+    backend.send(to, build_request(to, Method::GET, path_and_query, empty())?).await
 }
 
-fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) -> Result<Request<Body>, ApiError> {
+fn build_request(
+    to: &Destination,
+    method: Method,
+    path_and_query: &str,
+    body: Body,
+) -> Result<Request<Body>, ApiError> {
     let host = to.authority();
     let request = Request::builder().method(method).uri(path_and_query).header(header::HOST, host).body(body);
     request.map_err(|e| ApiError::bad_request(e.to_string()))
@@ -127,11 +132,11 @@ pub fn reply(response: Response<Incoming>) -> Reply {
 }
 
 /// Like [`reply`], and rewrites links so that they go through the proxy too.
-pub fn page(response: Response<Incoming>, place: LinkRewriter) -> Reply {
+pub fn page(response: Response<Incoming>, rewriter: LinkRewriter) -> Reply {
     let has_links = LinkRewriter::has_links(response.headers());
     let mut reply = reply(response);
     for (name, value) in &mut reply.headers {
-        let moved = value.to_str().ok().filter(|_| *name == header::LOCATION).and_then(|url| place.moved(url));
+        let moved = value.to_str().ok().filter(|_| *name == header::LOCATION).and_then(|url| rewriter.rewrite_url(url));
         if let Some(url) = moved.and_then(|url| url.parse().ok()) {
             *value = url;
         }
@@ -140,7 +145,7 @@ pub fn page(response: Response<Incoming>, place: LinkRewriter) -> Reply {
         reply.headers.retain(|(name, _)| name != header::CONTENT_LENGTH);
         reply.payload = match reply.payload {
             Payload::Stream(body) => {
-                let page = place.page(body.into_data_stream()).map(|chunk| chunk.map(Frame::data));
+                let page = rewriter.page(body.into_data_stream()).map(|chunk| chunk.map(Frame::data));
                 Payload::Stream(StreamBody::new(page).boxed_unsync())
             }
             other => other,
@@ -150,9 +155,9 @@ pub fn page(response: Response<Incoming>, place: LinkRewriter) -> Reply {
 }
 
 /// Converts a kubelet's error response to an API error.
-pub async fn refusal(response: Response<Incoming>) -> ApiError {
+pub async fn kubelet_error(response: Response<Incoming>) -> ApiError {
     let code = response.status();
-    let body = Limited::new(response.into_body(), MAX_ERROR).collect().await;
+    let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await;
     let text = body.map(|b| String::from_utf8_lossy(&b.to_bytes()).trim_end().to_owned()).unwrap_or_default();
     match code {
         StatusCode::INTERNAL_SERVER_ERROR => ApiError::internal(text),
@@ -177,7 +182,7 @@ pub async fn tunnel(
     path_and_query: &str,
     request: &ClientRequest,
 ) -> Result<Reply, ApiError> {
-    let mut forwarded = prepared(to, request.method.clone(), path_and_query, empty())?;
+    let mut forwarded = build_request(to, request.method.clone(), path_and_query, empty())?;
     copy_headers(request, forwarded.headers_mut());
     for name in [header::CONNECTION, header::UPGRADE] {
         if let Some(value) = request.headers.get(&name) {
@@ -235,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_one_connection_stay_behind() {
+    fn hop_by_hop_headers_are_not_forwarded() {
         let all = HeaderMap::from_iter([(header::CONNECTION, HeaderValue::from_static("close, X-Hop"))]);
         let forwarded = ["x-hop", "te", "x-other"].map(|name| is_forwarded(&HeaderName::from_static(name), &all));
         assert_eq!(forwarded, [false, false, true]);

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 /// The buffer limit for an unfinished tag and the open elements. Beyond it, the rest of the page is passed on
 /// unchanged.
-const MAX_HELD: usize = 1 << 20;
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// The HTML attributes that hold URLs, except those of rare elements.
 const ATTRIBUTES: &[(&str, &[&str])] = &[
@@ -45,7 +45,7 @@ pub struct LinkRewriter {
 
 impl LinkRewriter {
     /// Returns the URL through the proxy, or `None` if it needs no change.
-    pub fn moved(&self, url: &str) -> Option<String> {
+    pub fn rewrite_url(&self, url: &str) -> Option<String> {
         let bare = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
         let own = self.hosts.iter().find_map(|host| bare?.strip_prefix(host));
         let path = match own {
@@ -74,7 +74,7 @@ impl LinkRewriter {
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,
         E: Into<BoxError>,
     {
-        let written = Written::default();
+        let written = OutputBuffer::default();
         let rewriter = HtmlRewriter::new(self.settings(), written.clone());
         stream::unfold((body, Some(rewriter), written), |(mut body, mut rewriter, written)| async move {
             loop {
@@ -103,13 +103,13 @@ impl LinkRewriter {
     fn settings(self) -> Settings<'static, 'static> {
         let place = Arc::new(self);
         let memory = MemorySettings::new()
-            .with_max_allowed_memory_usage(MAX_HELD)
+            .with_max_allowed_memory_usage(MAX_BUFFERED_BYTES)
             .with_graceful_bail_out_on_memory_limit_exceeded(true);
         ATTRIBUTES.iter().fold(Settings::new_send().with_memory_settings(memory), |settings, (elements, attributes)| {
             let place = place.clone();
             settings.append_element_content_handler(element!(*elements, move |element: &mut Element<'_, '_>| {
                 for attribute in *attributes {
-                    if let Some(url) = element.get_attribute(attribute).and_then(|url| place.moved(&url)) {
+                    if let Some(url) = element.get_attribute(attribute).and_then(|url| place.rewrite_url(&url)) {
                         element.set_attribute(attribute, &url)?;
                     }
                 }
@@ -121,9 +121,9 @@ impl LinkRewriter {
 
 /// The rewriter's output that has not been sent yet.
 #[derive(Clone, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct OutputBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl OutputSink for Written {
+impl OutputSink for OutputBuffer {
     fn handle_chunk(&mut self, chunk: &[u8]) {
         self.0.lock().extend_from_slice(chunk);
     }
@@ -144,7 +144,7 @@ mod tests {
     fn urls() {
         let check = |url: &str, expected: Option<&str>| {
             let expected = expected.map(|path| format!("{}{path}", place().prefix));
-            assert_eq!(place().moved(url), expected, "{url}");
+            assert_eq!(place().rewrite_url(url), expected, "{url}");
         };
         check("/x", Some("/x"));
         check("/", Some("/"));
@@ -168,11 +168,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_endless_tag_is_not_gathered() {
-        let pieces = std::iter::once(Bytes::from("<a href='")).chain(vec![Bytes::from(vec![b'x'; MAX_HELD / 4]); 12]);
+    async fn an_endless_tag_is_not_buffered() {
+        let pieces =
+            std::iter::once(Bytes::from("<a href='")).chain(vec![Bytes::from(vec![b'x'; MAX_BUFFERED_BYTES / 4]); 12]);
         let page = place().page(stream::iter(pieces.map(Ok::<_, BoxError>)));
         let lengths: Vec<usize> = page.map(|chunk| chunk.expect("a page").len()).collect().await;
-        assert_eq!(lengths.iter().sum::<usize>(), 9 + 3 * MAX_HELD);
-        assert!(lengths.iter().all(|length| *length < 2 * MAX_HELD), "{lengths:?}");
+        assert_eq!(lengths.iter().sum::<usize>(), 9 + 3 * MAX_BUFFERED_BYTES);
+        assert!(lengths.iter().all(|length| *length < 2 * MAX_BUFFERED_BYTES), "{lengths:?}");
     }
 }

@@ -21,7 +21,7 @@ use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-pub use self::forward::{get, page, refusal, reply, stream, tunnel};
+pub use self::forward::{get, kubelet_error, page, reply, stream, tunnel};
 pub use self::links::LinkRewriter;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -37,7 +37,7 @@ pub async fn subject(call: &Call<'_>, whose: ReviewSubject) -> Result<Reply, Api
         ReviewSubject::Own => call.request.user.clone(),
         ReviewSubject::Given | ReviewSubject::Local => given_user(spec),
     };
-    let decision = call.api.authorizer().ask(&user, &attributes(spec)).await;
+    let decision = call.api.authorizer().decide_async(&user, &attributes(spec)).await;
     let mut status = json!({"allowed": decision.allowed});
     if decision.denied {
         status["denied"] = true.into();

@@ -35,7 +35,7 @@ pub async fn token(call: &Call<'_>) -> Result<Reply, ApiError> {
     created(call, review)
 }
 
-pub async fn myself(call: &Call<'_>) -> Result<Reply, ApiError> {
+pub async fn self_subject_review(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut review = review(call).await?;
     review["metadata"] = json!({"creationTimestamp": api::meta::format_time(call.request.now)});
     review["status"] = json!({"userInfo": user_info(&call.request.user)});
@@ -48,8 +48,8 @@ pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let mut review = decode::object(request, kind.object_schema(), options.field_validation).await?;
     registry::check_size(&review).map_err(|e| validation::decode_error(&kind.row, &e))?;
-    managed_fields::own_transient(&call.transient(), kind.object_schema(), &mut review).await?;
-    let mut review = dynamic::ask(&call.transient(), Operation::Create, review, options.dry_run).await?;
+    managed_fields::track_transient(&call.transient(), kind.object_schema(), &mut review).await?;
+    let mut review = dynamic::admit_transient(&call.transient(), Operation::Create, review, options.dry_run).await?;
     // Only admission sees `managedFields`. Unlike upstream, responses to reviews and TokenRequests have none.
     if let Some(metadata) = review.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");

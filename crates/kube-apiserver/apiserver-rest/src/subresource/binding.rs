@@ -23,7 +23,7 @@ use crate::decode;
 use crate::write::managed_fields;
 use crate::write::update::{self, Mutation, Target};
 
-/// All of a pod that [`bound`] reads or changes.
+/// All of a pod that [`apply_binding`] reads or changes.
 const FIELDS: Fields = [
     &["name", "uid", "resourceVersion", "generation", "deletionTimestamp", "labels", "annotations"],
     &["nodeName", "schedulingGates"],
@@ -38,8 +38,8 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if meta::name(&binding) != request.info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Binding object"));
     }
-    managed_fields::own_transient(&call.transient(), ObjectSchema::builtin(row), &mut binding).await?;
-    admission::binding(api, &mut binding).await?;
+    managed_fields::track_transient(&call.transient(), ObjectSchema::builtin(row), &mut binding).await?;
+    admission::admit_binding(api, &mut binding).await?;
     bind(call, call.kind, &request.info.name, &binding, options).await
 }
 
@@ -47,7 +47,7 @@ pub async fn legacy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let mut binding = decode::object(request, kind.object_schema(), options.field_validation).await?;
-    managed_fields::own_transient(&call.transient(), kind.object_schema(), &mut binding).await?;
+    managed_fields::track_transient(&call.transient(), kind.object_schema(), &mut binding).await?;
     bind(call, api.kind("", "v1", "pods"), meta::name(&binding), &binding, options).await
 }
 
@@ -60,8 +60,9 @@ async fn bind(
 ) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = *call;
     let writer = Writer::of(request, options.dry_run);
-    admission::posted(call.api, call.kind, &request.info, &writer).await?;
-    let binding = &dynamic::ask(&call.transient(), Operation::Create, binding.clone(), options.dry_run).await?;
+    admission::admit_subresource_post(call.api, call.kind, &request.info, &writer).await?;
+    let binding =
+        &dynamic::admit_transient(&call.transient(), Operation::Create, binding.clone(), options.dry_run).await?;
     check_target(binding)?;
     check_labels(binding)?;
     if pods.features.version() >= Version::V1_37 {
@@ -69,7 +70,7 @@ async fn bind(
     }
     let now = meta::format_time(request.now);
     let target = Target::trusted(pods, &request.info.namespace, name, "binding");
-    let change: Mutation<'_> = &|pod| bound(pods, pod, binding, &now);
+    let change: Mutation<'_> = &|pod| apply_binding(pods, pod, binding, &now);
     // NodeRestriction is the only plugin that checks the pod update of a binding.
     let is_plain = !options.dry_run && !request.user.in_group("system:nodes");
     if !(is_plain && bind_cached(api, &target, change).await?) {
@@ -85,7 +86,7 @@ async fn bind_cached(api: &dyn Storage, target: &Target<'_>, change: Mutation<'_
     let Target { kind, namespace, name, .. } = *target;
     let Some(old) = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name))) else { return Ok(false) };
     let new = partial_update::changed(&old.body, FIELDS, |pod| change(pod).ok());
-    let Some(new) = new.filter(|new| new.len() <= objects::MAX_OBJECT) else { return Ok(false) };
+    let Some(new) = new.filter(|new| new.len() <= objects::MAX_OBJECT_BYTES) else { return Ok(false) };
     let objects = Objects::of(api, kind);
     Ok(matches!(objects.put(kind, &objects.key(namespace, name), &new, old.revision.into()).await?, Written::At(_)))
 }
@@ -112,7 +113,7 @@ fn check_labels(binding: &Value) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Binding", meta::name(binding), &errors)) }
 }
 
-fn bound(pods: &Kind, pod: &Value, binding: &Value, now: &str) -> Result<Value, ApiError> {
+fn apply_binding(pods: &Kind, pod: &Value, binding: &Value, now: &str) -> Result<Value, ApiError> {
     let gr = GroupResource { resource: "pods/binding", ..pods.row.group_resource() };
     let name = meta::name(pod);
     let conflict = |why: String| ApiError::conflict(gr, name, &why);
@@ -182,11 +183,11 @@ mod tests {
         let binding =
             json!({"metadata": {"name": "a", "annotations": {"k": "v"}}, "target": {"kind": "Node", "name": "n1"}});
         let pod = json!({"metadata": {"name": "a", "generation": 3}, "spec": {}});
-        let new = bound(pods, &pod, &binding, "now").expect("binds");
+        let new = apply_binding(pods, &pod, &binding, "now").expect("binds");
         assert_eq!((&new["spec"]["nodeName"], &new["metadata"]["annotations"]["k"]), (&json!("n1"), &json!("v")));
         let condition = &new["status"]["conditions"][0];
         assert_eq!((&condition["type"], &condition["observedGeneration"]), (&json!("PodScheduled"), &json!(3)));
-        let error = bound(pods, &new, &binding, "now").expect_err("refused");
+        let error = apply_binding(pods, &new, &binding, "now").expect_err("refused");
         assert_eq!(
             (error.code(), error.to_string().as_str()),
             (409, r#"Operation cannot be fulfilled on pods/binding "a": pod a is already assigned to node "n1""#)
@@ -217,7 +218,7 @@ mod tests {
                 "metadata": {"name": "a", "uid": "u", "resourceVersion": "7", "generation": 3},
                 "spec": {"containers": [{"name": "c"}], "priority": 0}});
             json_patch::merge(&mut pod, &patch);
-            let bind = |pod: &Value| bound(pods, pod, &binding, "now").ok();
+            let bind = |pod: &Value| apply_binding(pods, pod, &binding, "now").ok();
             let written = partial_update::changed(&object::served(&pod), FIELDS, bind);
             assert_eq!((written.is_some(), written), (binds, bind(&pod).as_ref().map(object::encode)), "{patch}");
         }

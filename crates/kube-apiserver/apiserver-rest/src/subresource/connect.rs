@@ -34,16 +34,19 @@ async fn pod(call: &Call<'_>) -> Result<Value, ApiError> {
     found.map(|entry| entry.value()).ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))
 }
 
-fn names(pod: &Value, list: &str) -> Vec<String> {
+fn container_names(pod: &Value, list: &str) -> Vec<String> {
     let containers = pod["spec"][list].as_array().into_iter().flatten();
     containers.filter_map(|c| c["name"].as_str()).map(str::to_owned).collect()
 }
 
-/// The container asked for, or the only one.
+/// Returns the requested container, or the pod's only one.
 fn container(pod: &Value, asked: Option<&str>) -> Result<String, ApiError> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-    let (own, init, ephemeral) =
-        (names(pod, "containers"), names(pod, "initContainers"), names(pod, "ephemeralContainers"));
+    let (own, init, ephemeral) = (
+        container_names(pod, "containers"),
+        container_names(pod, "initContainers"),
+        container_names(pod, "ephemeralContainers"),
+    );
     if let Some(asked) = asked {
         if own.iter().chain(&init).chain(&ephemeral).any(|c| c == asked) {
             return Ok(asked.to_owned());
@@ -98,7 +101,7 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
     let (info, query) = (&request.info, &request.query);
     check_log_options(&info.name, query)?;
     let pod = pod(call).await?;
-    let container = container(&pod, query.filled("container"))?;
+    let container = container(&pod, query.non_empty("container"))?;
     let Some(node) = node_of(&pod) else {
         return websocket::log(
             request,
@@ -106,13 +109,13 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
         );
     };
     let to = kubelet(api, node)?;
-    let switches = LOG_SWITCHES.into_iter().filter(|name| query.truthy(name)).map(|name| (name, "true"));
+    let switches = LOG_SWITCHES.into_iter().filter(|name| query.boolean(name)).map(|name| (name, "true"));
     let pairs: Vec<_> =
-        switches.chain(LOG_OPTIONS.into_iter().filter_map(|name| Some((name, query.filled(name)?)))).collect();
+        switches.chain(LOG_OPTIONS.into_iter().filter_map(|name| Some((name, query.non_empty(name)?)))).collect();
     let path = with_query(format!("/containerLogs/{}/{}/{container}", info.namespace, info.name), &pairs);
     let response = proxy::get(api.backend(), &to, &path).await?;
     if !response.status().is_success() {
-        return Err(proxy::refusal(response).await);
+        return Err(proxy::kubelet_error(response).await);
     }
     let reply = proxy::reply(response);
     let Payload::Stream(body) = reply.payload else {
@@ -122,7 +125,7 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
 }
 
 fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
-    if let Some(time) = query.filled("sinceTime").filter(|time| meta::time(time).is_none()) {
+    if let Some(time) = query.non_empty("sinceTime").filter(|time| meta::time(time).is_none()) {
         return Err(ApiError::bad_request(format!("parsing time {time:?}: not in RFC 3339 format")));
     }
     let mut errors = ErrorList::new();
@@ -133,7 +136,7 @@ fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
     };
     at_least(0, "tailLines", "must be greater than or equal to 0")?;
     at_least(1, "limitBytes", "must be greater than 0")?;
-    if query.filled("sinceSeconds").is_some() && query.filled("sinceTime").is_some() {
+    if query.non_empty("sinceSeconds").is_some() && query.non_empty("sinceTime").is_some() {
         let why = "at most one of `sinceTime` or `sinceSeconds` may be specified";
         errors.push(Error::forbidden(&Path::new("[]"), why));
     } else {
@@ -148,19 +151,19 @@ fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
 pub async fn exec(call: &Call<'_>, sub: Sub) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = *call;
     let (info, query) = (&request.info, &request.query);
-    may_create(call)?;
+    authorize_create(call)?;
     let mut asked = Map::new();
-    asked.extend(["stdin", "stdout", "stderr", "tty"].map(|stream| (stream.to_owned(), query.truthy(stream).into())));
-    asked.extend(query.filled("container").map(|name| ("container".to_owned(), name.into())));
+    asked.extend(["stdin", "stdout", "stderr", "tty"].map(|stream| (stream.to_owned(), query.boolean(stream).into())));
+    asked.extend(query.non_empty("container").map(|name| ("container".to_owned(), name.into())));
     asked.insert("command".to_owned(), query.all("command").collect());
     admit(call, sub, asked).await?;
     let pod = pod(call).await?;
-    let container = container(&pod, query.filled("container"))?;
-    let node = assigned(&pod)?;
+    let container = container(&pod, query.non_empty("container"))?;
+    let node = assigned_node(&pod)?;
     // The kubelet uses different names for the streams. Only for attach, `stdout` and `stderr` default to on.
     let mut pairs: Vec<(&str, &str)> = Vec::new();
     for (ours, theirs) in [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")] {
-        if query.truthy(ours) {
+        if query.boolean(ours) {
             pairs.push((theirs, "1"));
         }
     }
@@ -179,19 +182,19 @@ pub async fn exec(call: &Call<'_>, sub: Sub) -> Result<Reply, ApiError> {
 pub async fn port_forward(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = *call;
     let info = &request.info;
-    may_create(call)?;
+    authorize_create(call)?;
     let ports = request.query.all("ports").flat_map(|list| list.split(',')).map(str::parse);
     let ports: Vec<u16> =
         ports.collect::<Result<_, _>>().map_err(|e| ApiError::bad_request(format!("invalid ports: {e}")))?;
     admit(call, Sub::PortForward, Map::from_iter([("ports".to_owned(), ports.into())])).await?;
     let pod = pod(call).await?;
-    let node = assigned(&pod)?;
+    let node = assigned_node(&pod)?;
     let pairs: Vec<(&str, &str)> = request.query.all("ports").map(|p| ("port", p)).collect();
     let path = with_query(format!("/portForward/{}/{}", info.namespace, info.name), &pairs);
     proxy::tunnel(api.backend(), &kubelet(api, node)?, &path, request).await
 }
 
-fn assigned(pod: &Value) -> Result<&str, ApiError> {
+fn assigned_node(pod: &Value) -> Result<&str, ApiError> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     node_of(pod).ok_or_else(|| ApiError::bad_request(format!("pod {name} does not have a host assigned")))
 }
@@ -208,12 +211,12 @@ async fn admit(call: &Call<'_>, sub: Sub, asked: Map<String, Value>) -> Result<(
     for (field, value) in asked.into_iter().filter(|(_, value)| !nothing.contains(value)) {
         options[field] = value;
     }
-    dynamic::ask(&call.transient(), Operation::Connect, options, false).await.map(drop)
+    dynamic::admit_transient(&call.transient(), Operation::Connect, options, false).await.map(drop)
 }
 
 /// Requires the verb `create`. A WebSocket is opened with GET, which must not grant what a POST would need `create`
 /// for.
-fn may_create(call: &Call<'_>) -> Result<(), ApiError> {
+fn authorize_create(call: &Call<'_>) -> Result<(), ApiError> {
     let Call { api, request, .. } = *call;
     if request.info.verb == "create" {
         return Ok(());
@@ -224,17 +227,17 @@ fn may_create(call: &Call<'_>) -> Result<(), ApiError> {
 
 /// `[https:]name[:port]`, as proxied pods and services are named.
 #[derive(Debug, PartialEq, Eq)]
-struct Named<'a> {
+struct ProxyTarget<'a> {
     https: bool,
     name: &'a str,
     port: &'a str,
 }
 
-fn named(text: &str) -> Option<Named<'_>> {
+fn parse_proxy_target(text: &str) -> Option<ProxyTarget<'_>> {
     match text.split(':').collect::<Vec<_>>()[..] {
-        [name] => Some(Named { https: false, name, port: "" }),
-        [name, port] => Some(Named { https: false, name, port }),
-        [scheme @ ("" | "http" | "https"), name, port] => Some(Named { https: scheme == "https", name, port }),
+        [name] => Some(ProxyTarget { https: false, name, port: "" }),
+        [name, port] => Some(ProxyTarget { https: false, name, port }),
+        [scheme @ ("" | "http" | "https"), name, port] => Some(ProxyTarget { https: scheme == "https", name, port }),
         _ => None,
     }
 }
@@ -243,8 +246,8 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
     let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", kind.row.singular, info.name));
-    let asked = named(&info.name).filter(|asked| !asked.name.is_empty()).ok_or_else(invalid)?;
-    let (shown, path) = cleaned(proxied(request.uri.path(), info.rest.len()));
+    let asked = parse_proxy_target(&info.name).filter(|asked| !asked.name.is_empty()).ok_or_else(invalid)?;
+    let (shown, path) = clean_path(proxied_path(request.uri.path(), info.rest.len()));
     admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), shown.into())])).await?;
     api.caches().fresh().await?;
     let to = match &*kind.row.plural {
@@ -263,7 +266,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
         return redirected(own, request.uri.query());
     }
     let body = request.take_body();
-    let prefix = own[..own.len() - proxied(own, info.rest.len()).len()].trim_end_matches('/').to_owned();
+    let prefix = own[..own.len() - proxied_path(own, info.rest.len()).len()].trim_end_matches('/').to_owned();
     let place = LinkRewriter { prefix, hosts: [to.authority(), request.host().to_owned()] };
     let response = proxy::stream(api.backend(), &to, request.method.clone(), &path, request, body).await;
     Ok(proxy::page(response.map_err(proxy::to_unavailable)?, place))
@@ -279,7 +282,7 @@ fn redirected(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {
 
 /// Returns the path after `proxy` as the client sent it, with its escapes and slashes. It has `segments` segments,
 /// counting empty ones.
-fn proxied(path: &str, segments: usize) -> &str {
+fn proxied_path(path: &str, segments: usize) -> &str {
     let whole = path.trim_end_matches('/');
     let from = whole.rmatch_indices('/').take(segments).last().map_or(whole.len(), |(at, _)| at);
     if path[from..].is_empty() { "/" } else { &path[from..] }
@@ -287,7 +290,7 @@ fn proxied(path: &str, segments: usize) -> &str {
 
 /// Removes empty segments, `.` and `..`, so that a rule about `/admin/` also covers `//admin/` and `/x/../admin/`.
 /// Returns the path for admission and the one to forward. A path that was already clean keeps its escapes.
-fn cleaned(written: &str) -> (String, String) {
+fn clean_path(written: &str) -> (String, String) {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     let decoded = percent_decode_str(written).decode_utf8_lossy();
     let mut segments = vec![""];
@@ -306,7 +309,7 @@ fn cleaned(written: &str) -> (String, String) {
     (clean, sent)
 }
 
-fn node_destination(api: &dyn RestContext, asked: &Named<'_>) -> Result<Destination, ApiError> {
+fn node_destination(api: &dyn RestContext, asked: &ProxyTarget<'_>) -> Result<Destination, ApiError> {
     let kubelet = kubelet(api, asked.name)?;
     match asked.port.parse::<u16>() {
         Ok(port) if port != kubelet.port => {
@@ -317,7 +320,7 @@ fn node_destination(api: &dyn RestContext, asked: &Named<'_>) -> Result<Destinat
     }
 }
 
-fn pod_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, ApiError> {
+fn pod_destination(call: &Call<'_>, asked: &ProxyTarget<'_>) -> Result<Destination, ApiError> {
     let key = call.kind.key(&call.request.info.namespace, asked.name);
     let gr = call.kind.row.group_resource();
     let pod = call.api.cached("pods").get(&key).ok_or_else(|| ApiError::not_found(gr, asked.name))?.value();
@@ -337,13 +340,13 @@ fn pod_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, Ap
     destination(host, port, asked.https)
 }
 
-fn service_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, ApiError> {
+fn service_destination(call: &Call<'_>, asked: &ProxyTarget<'_>) -> Result<Destination, ApiError> {
     let ready = service_resolver::ready(call.api, &call.request.info.namespace, asked.name, asked.port)?;
     let info = &call.request.info;
     let is_pod = |host: &str| address::is_of_pod(call.api, &info.namespace, host);
     let none =
         || ApiError::new(503, "ServiceUnavailable", format!("no endpoints available for service {:?}", info.name));
-    let (host, port) = service_resolver::any(ready, is_pod).ok_or_else(none)?;
+    let (host, port) = service_resolver::random_endpoint(ready, is_pod).ok_or_else(none)?;
     destination(&host, port, asked.https)
 }
 
@@ -360,11 +363,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_proxied_is_as_the_client_wrote_it() {
+    fn the_proxied_path_keeps_its_escapes() {
         let check = |behind: &str, expected: &str| {
             let path = format!("/api/v1/nodes/n/proxy{behind}");
             let segments = info::RequestInfo::parse(&Method::GET, &path, &query::Query::parse("")).rest.len();
-            assert_eq!(proxied(&path, segments), expected, "{path}");
+            assert_eq!(proxied_path(&path, segments), expected, "{path}");
         };
         check("", "/");
         check("/", "/");
@@ -382,7 +385,7 @@ mod tests {
             ("/x/%2e%2e/./admin/a%3F", "/admin/a?", "/admin/a%3F"),
             ("/admin/../..", "/", "/"),
         ] {
-            assert_eq!(cleaned(written), (shown.to_owned(), sent.to_owned()));
+            assert_eq!(clean_path(written), (shown.to_owned(), sent.to_owned()));
         }
     }
 
@@ -403,9 +406,9 @@ mod tests {
 
     #[test]
     fn proxied_names() {
-        assert_eq!(named("web"), Some(Named { https: false, name: "web", port: "" }));
-        assert_eq!(named("web:80"), Some(Named { https: false, name: "web", port: "80" }));
-        assert_eq!(named("https:web:"), Some(Named { https: true, name: "web", port: "" }));
-        assert_eq!(named("ftp:web:1"), None);
+        assert_eq!(parse_proxy_target("web"), Some(ProxyTarget { https: false, name: "web", port: "" }));
+        assert_eq!(parse_proxy_target("web:80"), Some(ProxyTarget { https: false, name: "web", port: "80" }));
+        assert_eq!(parse_proxy_target("https:web:"), Some(ProxyTarget { https: true, name: "web", port: "" }));
+        assert_eq!(parse_proxy_target("ftp:web:1"), None);
     }
 }

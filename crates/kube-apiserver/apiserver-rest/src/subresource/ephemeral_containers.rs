@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::status;
 use crate::call::Call;
 use crate::verbs::read;
-use crate::write::update::Part;
+use crate::write::update::Subresource;
 
 const FIELD: &str = "ephemeralContainers";
 
@@ -17,10 +17,10 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if call.request.info.verb == "get" {
         return read::get(call).await;
     }
-    status::change(call, Part { fold: added, check: &check }).await
+    status::change(call, Subresource { fold: with_ephemeral_containers, check: &check }).await
 }
 
-fn added(old: &Value, new: &Value) -> Value {
+fn with_ephemeral_containers(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
     meta::copy(&mut out["spec"], &new["spec"], FIELD);
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_are_added_and_never_taken() {
+    fn containers_can_be_added_but_not_removed() {
         let pods = Catalog::builtin().find("", "v1", "pods").expect("built in").clone();
         let pod = |ephemeral: Value| {
             let spec = json!({"containers": [{"name": "a"}], "volumes": [{"name": "v"}], FIELD: ephemeral});
@@ -56,7 +56,7 @@ mod tests {
         };
         let check = |old: Value, new: Value, expected: bool| {
             let old = pod(old);
-            assert_eq!(check(&old, &added(&old, &pod(new.clone()))).is_ok(), expected, "{new}");
+            assert_eq!(check(&old, &with_ephemeral_containers(&old, &pod(new.clone()))).is_ok(), expected, "{new}");
         };
         let debug = json!({"name": "debug", "image": "busybox"});
         check(json!([]), json!([debug]), true);

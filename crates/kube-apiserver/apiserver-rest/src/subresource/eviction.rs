@@ -39,9 +39,10 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if meta::name(&eviction) != info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
-    admission::posted(call.api, call.kind, &request.info, &Writer::of(request, options.dry_run)).await?;
-    managed_fields::own_transient(&call.transient(), ObjectSchema::builtin(&row), &mut eviction).await?;
-    let eviction = dynamic::ask(&call.transient(), Operation::Create, eviction, options.dry_run).await?;
+    admission::admit_subresource_post(call.api, call.kind, &request.info, &Writer::of(request, options.dry_run))
+        .await?;
+    managed_fields::track_transient(&call.transient(), ObjectSchema::builtin(&row), &mut eviction).await?;
+    let eviction = dynamic::admit_transient(&call.transient(), Operation::Create, eviction, options.dry_run).await?;
     let given = &eviction["deleteOptions"];
     if kind.features.is_on(Gate::AllowUnsafeMalformedObjectDeletion) && given[UNSAFE_OPTION] == true {
         let why = "can not be set for pod eviction, try after removing the option";
@@ -69,7 +70,7 @@ async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -
     admission::delete(api, kind, writer, &pod.value, &deletion).await?;
     deletion.uid = Some(meta::uid(&pod.value).to_owned());
     if !needs_no_budget(&pod.value) {
-        spend(call, writer, &pod.value, is_ready(&pod.value)).await?;
+        consume_budget(call, writer, &pod.value, is_ready(&pod.value)).await?;
     }
     if !mark(call, writer, &deletion, is_ready(&pod.value)).await? {
         return Ok(false);
@@ -98,13 +99,13 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_rea
     let holds = |pod: &Value| was_ready || !is_ready(pod);
     let mark = |old: &Value| {
         delete::check_preconditions(kind, old, deletion)?;
-        Ok(if holds(old) { marked(old, &now) } else { old.clone() })
+        Ok(if holds(old) { with_disruption_target(old, &now) } else { old.clone() })
     };
     let written = update::update(api, writer, &target, &mark).await?;
     Ok(holds(&serde_json::from_slice(&written).map_err(ApiError::internal)?))
 }
 
-fn marked(pod: &Value, now: &str) -> Value {
+fn with_disruption_target(pod: &Value, now: &str) -> Value {
     let mut pod = pod.clone();
     let evicted = json!({"type": "DisruptionTarget", "status": "True", "lastProbeTime": null, "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastTransitionTime": now});
@@ -124,9 +125,9 @@ fn set_condition(object: &mut Value, mut condition: Value) {
 }
 
 /// Takes one disruption from the single budget that covers the pod.
-async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -> Result<(), ApiError> {
+async fn consume_budget(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -> Result<(), ApiError> {
     let Call { api, request, .. } = *call;
-    api.caches().own_writes(api.cached("poddisruptionbudgets")).await?;
+    api.caches().wait_for_own_writes(api.cached("poddisruptionbudgets")).await?;
     let budgets = api.cached("poddisruptionbudgets").in_namespace_checked(&request.info.namespace)?;
     let labels = meta::labels(pod);
     let covers = |entry: &std::sync::Arc<Entry>| {
@@ -157,7 +158,8 @@ async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -
     let target = Target::trusted(kind, meta::namespace(budget), meta::name(budget), "status");
     let now = meta::format_time(request.now);
     let spend = |old: &Value| {
-        spent(old, meta::name(pod), &now).map_err(|error| with_backlog_cause(kind.features.version(), error, old))
+        with_disruption(old, meta::name(pod), &now)
+            .map_err(|error| with_backlog_cause(kind.features.version(), error, old))
     };
     update::update(api, writer, &target, &spend).await.map(drop)
 }
@@ -171,7 +173,7 @@ fn with_backlog_cause(version: Version, error: ApiError, budget: &Value) -> ApiE
     error.with_causes(vec![cause(budget, why)])
 }
 
-fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
+fn with_disruption(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
     let status = &budget["status"];
     if status["observedGeneration"].as_i64().unwrap_or(0) < meta::generation(budget) {
         return Err(too_many(budget, "is still being processed by the server.").with_retry_after(RETRY_SECONDS));
@@ -184,7 +186,7 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
         return Err(ApiError::forbidden(gr, meta::name(budget), why));
     }
     if allowed <= 0 {
-        let why = obstacle(status);
+        let why = denial_reason(status);
         return Err(too_many(budget, &why));
     }
     let mut new = budget.clone();
@@ -199,16 +201,18 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
 }
 
 /// Describes why a budget allows no disruption. Its counts are stale if its controller has failed.
-fn obstacle(status: &Value) -> String {
-    const CLOSED: &str = "does not allow evicting pods currently";
+fn denial_reason(status: &Value) -> String {
+    const NO_EVICTIONS: &str = "does not allow evicting pods currently";
     let [needs, has] = ["desiredHealthy", "currentHealthy"].map(|field| status[field].as_i64().unwrap_or(0));
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    let said = conditions.find(|one| one["type"] == "DisruptionAllowed" && one["status"] == "False");
-    match ["reason", "message"].map(|field| said.and_then(|said| said[field].as_str()).unwrap_or_default()) {
-        ["SyncFailed", why] if !why.is_empty() => format!("{CLOSED} because it failed sync: {why}"),
+    let condition = conditions.find(|one| one["type"] == "DisruptionAllowed" && one["status"] == "False");
+    match ["reason", "message"]
+        .map(|field| condition.and_then(|condition| condition[field].as_str()).unwrap_or_default())
+    {
+        ["SyncFailed", why] if !why.is_empty() => format!("{NO_EVICTIONS} because it failed sync: {why}"),
         _ if has <= needs => format!("needs {needs} healthy pods and has {has} currently"),
-        [_, ""] => CLOSED.to_owned(),
-        [reason, why] => format!("{CLOSED} ({reason}): {why}"),
+        [_, ""] => NO_EVICTIONS.to_owned(),
+        [reason, why] => format!("{NO_EVICTIONS} ({reason}): {why}"),
     }
 }
 
@@ -234,15 +238,19 @@ mod tests {
         let pods = serde_json::Map::from_iter((0..=MAX_DISRUPTED).map(|nth| (nth.to_string(), json!("now"))));
         let budget = json!({"metadata": {"name": "b"}, "status": {"disruptionsAllowed": 1, "disruptedPods": pods}});
         let reason = |version| {
-            let error = with_backlog_cause(version, spent(&budget, "p", "now").expect_err("refused"), &budget);
+            let error =
+                with_backlog_cause(version, with_disruption(&budget, "p", "now").expect_err("refused"), &budget);
             error.into_status().details?.causes?.remove(0).reason
         };
         assert_eq!([reason(Version::V1_36), reason(Version::V1_37)], [None, Some("DisruptionBudget".to_owned())]);
     }
 
     #[test]
-    fn an_evicted_pod_says_so_once() {
-        let pod = marked(&marked(&json!({"status": {"conditions": [{"type": "Ready"}]}}), "a"), "b");
+    fn the_disruption_condition_is_set_once() {
+        let pod = with_disruption_target(
+            &with_disruption_target(&json!({"status": {"conditions": [{"type": "Ready"}]}}), "a"),
+            "b",
+        );
         let conditions = pod["status"]["conditions"].as_array().expect("conditions");
         assert_eq!((conditions.len(), &conditions[1]["lastTransitionTime"]), (2, &json!("a")));
     }
@@ -251,11 +259,11 @@ mod tests {
     fn a_budget_is_spent_and_then_empty() {
         let budget = json!({"metadata": {"name": "b", "generation": 1}, "status": {
             "observedGeneration": 1, "disruptionsAllowed": 1, "desiredHealthy": 2, "currentHealthy": 3}});
-        let once = spent(&budget, "p", "now").expect("allowed");
+        let once = with_disruption(&budget, "p", "now").expect("allowed");
         assert_eq!(once["status"]["disruptionsAllowed"], 0);
         assert_eq!(once["status"]["disruptedPods"]["p"], "now");
         assert_eq!(once["status"]["conditions"][0]["reason"], "InsufficientPods");
-        let error = spent(&once, "q", "now").expect_err("refused");
+        let error = with_disruption(&once, "q", "now").expect_err("refused");
         assert_eq!(error.code(), 429);
         assert_eq!(error.status().details.as_ref().and_then(|d| d.retry_after_seconds), None);
         let cause = &error.status().details.as_ref().and_then(|d| d.causes.as_ref()).expect("a cause")[0];
@@ -263,11 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_stands_in_the_way() {
+    fn a_denial_explains_the_budget() {
         let mut status = json!({"desiredHealthy": 2, "currentHealthy": 2});
-        assert_eq!(obstacle(&status), "needs 2 healthy pods and has 2 currently");
+        assert_eq!(denial_reason(&status), "needs 2 healthy pods and has 2 currently");
         status["conditions"] =
             json!([{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "x"}]);
-        assert_eq!(obstacle(&status), "does not allow evicting pods currently because it failed sync: x");
+        assert_eq!(denial_reason(&status), "does not allow evicting pods currently because it failed sync: x");
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::status;
 use crate::call::Call;
 use crate::write;
-use crate::write::update::{Part, Rules};
+use crate::write::update::{Rules, Subresource};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let check = |old: &Value, new: &Value| {
@@ -17,10 +17,10 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         // The create validation of a Namespace checks only these finalizers.
         let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
         let errors = kind.strategy.validate_create(new, &ctx).map_err(|e| validation::decode_error(&kind.row, &e))?;
-        validation::refuse(kind, new, &errors)?;
+        validation::require_valid(kind, new, &errors)?;
         write::validate(kind, new, Some(old), &ctx).map(drop)
     };
-    status::change(call, Part { fold: finalized, check: &check }).await
+    status::change(call, Subresource { fold: finalized, check: &check }).await
 }
 
 fn finalized(old: &Value, new: &Value) -> Value {
@@ -29,7 +29,7 @@ fn finalized(old: &Value, new: &Value) -> Value {
     for field in ["annotations", "finalizers", "labels", "ownerReferences"] {
         meta::copy(&mut out["metadata"], &new["metadata"], field);
     }
-    if object::names_version(new) {
+    if object::has_version(new) {
         meta::copy(&mut out["metadata"], &new["metadata"], "resourceVersion");
     }
     out

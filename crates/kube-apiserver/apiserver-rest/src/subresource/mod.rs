@@ -1,4 +1,4 @@
-//! The subresources, chosen by the row's `Sub` and never by the kind.
+//! Routes a subresource request by its `Sub` in the resource table, never by the kind.
 
 pub mod binding;
 mod connect;
@@ -33,7 +33,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         return Err(ApiError::method_not_allowed());
     }
     if sub == Sub::Scale && info.verb == "get" {
-        crate::verbs::read::refuse_export(&call.request.query)?;
+        crate::verbs::read::reject_export(&call.request.query)?;
     }
     match sub {
         Sub::Status | Sub::Approval => Box::pin(status::handle(call)).await,

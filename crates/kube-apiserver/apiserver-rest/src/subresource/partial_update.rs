@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_otherwise_is_left_to_a_decoder() {
+    fn other_encodings_fall_back_to_a_full_decode() {
         let copy = |tail: &str| {
             let served = format!(r#"{{"kind":"Pod","apiVersion":"v1","metadata":{{}},{tail}}}"#);
             changed(served.as_bytes(), [&[]; 3], |old| Some(old.clone())).map(|new| new == served.as_bytes())

@@ -38,38 +38,38 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         return reply(call, &object);
     }
     let row = scale_row(call);
-    let target = |conditional, owns| Target { conditional, owns, ..Target::of(kind, info, Rules::Main) };
+    let target = |conditional, ownership| Target { conditional, ownership, ..Target::of(kind, info, Rules::Main) };
     let deps = &WriteDeps::of(api, kind);
     let updated = if info.verb == "update" {
         let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
         let scale = decode::object(request, ObjectSchema::builtin(&row), options.field_validation).await?;
         update::check_name(&scale, &info.name)?;
-        let target = target(object::names_version(&scale), Ownership::Changes);
+        let target = target(object::has_version(&scale), Ownership::Changes);
         let writer = Writer::of(request, options.dry_run);
         update::update_drafted(deps, &writer, &target, None, &|old| apply(&kind.row, old, &scale).map(Draft::from))
             .await?
     } else {
         let patch = patch::read(call).await?;
         let options = patch.options(&request.query)?;
-        let target = target(patch.names_version(), patch.owns());
+        let target = target(patch.has_version(), patch.ownership());
         let writer = Writer::of(request, options.dry_run);
         update::update_drafted(deps, &writer, &target, None, &|old| {
             if let Some(config) = patch.config() {
-                let said = of_parent(call, &row, config)?;
+                let configuration = parent_configuration(call, &row, config)?;
                 // The apply is made to the parent, so, unlike upstream, a conflict names the parent's field.
-                let new = managed_fields::applied(kind, &writer, "scale", Some(old), &said, options.force)?;
+                let new = managed_fields::applied(kind, &writer, "scale", Some(old), &configuration, options.force)?;
                 // If the last manager has given up the field, it becomes zero rather than absent.
                 let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
                 return apply(&kind.row, &new, &scale).map(Draft::from);
             }
-            let mut scale = patch.checked(
+            let mut scale = patch.apply_and_validate(
                 request,
                 ObjectSchema::builtin(&row),
                 &to_scale(&kind.row, old),
                 options.field_validation,
             )?;
             update::check_name(&scale, &info.name)?;
-            validation::settle_namespace(kind, &mut scale, &info.namespace)?;
+            validation::ensure_namespace(kind, &mut scale, &info.namespace)?;
             apply(&kind.row, old, &scale).map(Draft::from)
         })
         .await?
@@ -91,7 +91,7 @@ fn reply(call: &Call<'_>, object: &Value) -> Result<Reply, ApiError> {
 }
 
 /// Converts an applied Scale to an apply configuration of the parent object.
-fn of_parent(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, ApiError> {
+fn parent_configuration(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, ApiError> {
     let text = |field: &str| scale.get(field).and_then(Value::as_str).unwrap_or_default();
     if (text("apiVersion"), text("kind")) != (&row.api_version(), &row.kind) {
         let (version, kind) = (text("apiVersion"), text("kind"));

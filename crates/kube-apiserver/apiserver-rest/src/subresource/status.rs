@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::call::Call;
 use crate::verbs::{mutating, patch, read};
-use crate::write::update::{self, Ownership, Part, Rules, Target};
+use crate::write::update::{self, Ownership, Rules, Subresource, Target};
 use crate::{decode, response};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -30,8 +30,11 @@ pub async fn resize(call: &Call<'_>) -> Result<Reply, ApiError> {
         return read::get(call).await;
     }
     let has_late_defaults = call.kind.features.is_on(Gate::PodLevelResourcesFixDefaulting);
-    change(call, Part { fold: if has_late_defaults { resized_with_defaults } else { resized }, check: &check_resize })
-        .await
+    change(
+        call,
+        Subresource { fold: if has_late_defaults { resized_with_defaults } else { resized }, check: &check_resize },
+    )
+    .await
 }
 
 /// A pod that was created without the pod-level defaults does not get them, because they could change its QoS class.
@@ -81,11 +84,11 @@ fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
 }
 
-/// A PUT or PATCH whose result is folded into the old object as `part` says.
-pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> {
+/// Handles a PUT or PATCH. `part` selects the fields that it may change, and validates them.
+pub async fn change(call: &Call<'_>, part: Subresource<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
-    let target = |conditional, owns| Target { conditional, owns, ..Target::of(kind, info, Rules::Trusted) };
+    let target = |conditional, ownership| Target { conditional, ownership, ..Target::of(kind, info, Rules::Trusted) };
     let defaulted = |mut new: Value| -> Result<Value, ApiError> {
         kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
         Ok(new)
@@ -96,7 +99,7 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         update::check_name(&put, &info.name)?;
         let put = defaulted(put)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update_part(api, &writer, &target(object::names_version(&put), Ownership::Changes), part, &|old| {
+        update::update_subresource(api, &writer, &target(object::has_version(&put), Ownership::Changes), part, &|old| {
             update::check_uid(kind, &put, meta::uid(old))?;
             Ok((part.fold)(old, &put))
         })
@@ -105,10 +108,10 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         let patch = patch::read(call).await?;
         let options = patch.options(&request.query)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), part, &|old| {
+        update::update_subresource(api, &writer, &target(patch.has_version(), patch.ownership()), part, &|old| {
             let new = defaulted(patch::patched(kind, request, &patch, old, &options)?)?;
             let mut folded = (part.fold)(old, &new);
-            if patch.owns() == Ownership::Settled {
+            if patch.ownership() == Ownership::Tracked {
                 folded["metadata"]["managedFields"] = new["metadata"]["managedFields"].clone();
             }
             Ok(folded)

@@ -41,17 +41,17 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
         request.audit(|audit_context| audit_context.decoded(&token));
     }
-    managed_fields::own_transient(&call.transient(), ObjectSchema::builtin(&row), &mut token).await?;
+    managed_fields::track_transient(&call.transient(), ObjectSchema::builtin(&row), &mut token).await?;
     meta::set_text(&mut token, "name", &info.name);
     let writer = Writer::of(request, options.dry_run);
-    admission::posted(call.api, call.kind, &request.info, &writer).await?;
+    admission::admit_subresource_post(call.api, call.kind, &request.info, &writer).await?;
     let mut token = dynamic::mutate_transient(&call.transient(), Operation::Create, token, options.dry_run).await?;
     match request.latest {
         // Authorization has already read the store's revision for this request.
         Some(revision) => api.caches().reach(revision).await?,
         None => _ = api.caches().fresh().await?,
     }
-    admission::token(api, kind, &writer, info, &token)?;
+    admission::admit_token(api, kind, &writer, info, &token)?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
     validate(seconds)?;
     let account = api
@@ -67,11 +67,11 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     meta::set_text(&mut token, "uid", &account.uid);
     meta::set_text(&mut token, "creationTimestamp", &meta::format_time(request.now));
     dynamic::validate_transient(&call.transient(), Operation::Create, &token, options.dry_run).await?;
-    let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
+    let private = bound_claims(call, &account, &token["spec"]["boundObjectRef"])?;
     let (signed, seconds) = issue(call, private, audiences, seconds).await?;
     let expires = request.now + SignedDuration::from_secs(seconds);
     token["spec"]["expirationSeconds"] = seconds.into();
-    identify(&mut token, &info.namespace, &info.name, &account.uid);
+    set_response_metadata(&mut token, &info.namespace, &info.name, &account.uid);
     meta::set_text(&mut token, "creationTimestamp", &meta::format_time(request.now));
     let shown = if options.dry_run { "" } else { signed.as_str() };
     token["status"] = json!({"token": shown, "expirationTimestamp": meta::format_time(expires)});
@@ -79,7 +79,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 }
 
 /// Sets the response's name and UID to those of the ServiceAccount, keeping the client's labels and annotations.
-fn identify(token: &mut Value, namespace: &str, name: &str, uid: &str) {
+fn set_response_metadata(token: &mut Value, namespace: &str, name: &str, uid: &str) {
     let mut metadata = json!({"name": name, "namespace": namespace, "uid": uid});
     for field in ["annotations", "labels"] {
         meta::copy(&mut metadata, &token["metadata"], field);
@@ -100,8 +100,8 @@ async fn issue(
         request.warn(format!("requested expiration of {asked} seconds shortened to {granted} seconds"));
     }
     // Extend only tokens for this server, because other audiences may not check that the pod still exists.
-    let dies_with_pod = private.pod.is_some() && audiences.iter().all(|one| api.tokens().audiences().contains(one));
-    let extended = api.rest_options().accounts.extended_seconds(granted).filter(|_| dies_with_pod);
+    let is_bound_to_pod = private.pod.is_some() && audiences.iter().all(|one| api.tokens().audiences().contains(one));
+    let extended = api.rest_options().accounts.extended_seconds(granted).filter(|_| is_bound_to_pod);
     private.warnafter = extended.map(|_| request.now.as_second() + granted);
     let signed = api.tokens().issue(private, audiences, request.now, extended.unwrap_or(granted)).await;
     let (signed, id) = signed.map_err(ApiError::internal)?;
@@ -138,7 +138,7 @@ fn validate(seconds: i64) -> Result<(), ApiError> {
 }
 
 /// Returns the claims that bind the token to its objects.
-fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private, ApiError> {
+fn bound_claims(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private, ApiError> {
     let Call { api, request, .. } = *call;
     let namespace = &request.info.namespace;
     let by_entry = |e: &Entry| Ref { name: e.name().to_owned(), uid: e.uid.to_string() };
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_answer_has_the_accounts_uid_and_the_clients_labels() {
         let mut token = json!({"metadata": {"labels": {"a": "b"}, "selfLink": "x"}});
-        identify(&mut token, "n", "a", "u");
+        set_response_metadata(&mut token, "n", "a", "u");
         assert_eq!(token["metadata"], json!({"name": "a", "namespace": "n", "uid": "u", "labels": {"a": "b"}}));
     }
 }

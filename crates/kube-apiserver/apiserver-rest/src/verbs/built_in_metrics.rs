@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 /// Returns the object to apply `manifest` to in place of `live`, if it moves the metrics API away from kube-metrics.
-pub(super) fn released(live: &Value, manifest: &Value) -> Option<Value> {
+pub(super) fn without_built_in_settings(live: &Value, manifest: &Value) -> Option<Value> {
     let is_built_in = |service: &Value| service["name"] == "kube-metrics" && service["namespace"] == "kube-system";
     let is_takeover = matches!(live["metadata"]["name"].as_str(), Some("v1beta1.metrics.k8s.io" | "v1.metrics.k8s.io"))
         && is_built_in(&live["spec"]["service"])
@@ -32,11 +32,11 @@ mod tests {
             json!({"metadata": {"name": name}, "spec": {"caBundle": "eA==", "service": service}})
         };
         let [ours, theirs] = ["kube-metrics", "other"].map(|service| object("v1beta1.metrics.k8s.io", service));
-        assert!(released(&ours, &theirs).is_some_and(|base| base["spec"].get("caBundle").is_none()));
-        assert!(released(&object("v1.metrics.k8s.io", "kube-metrics"), &theirs).is_some());
-        assert_eq!(released(&ours, &ours), None);
-        assert_eq!(released(&ours, &json!({"spec": {"insecureSkipTLSVerify": true}})), None);
-        assert_eq!(released(&theirs, &theirs), None);
-        assert_eq!(released(&object("v1.example.com", "kube-metrics"), &theirs), None);
+        assert!(without_built_in_settings(&ours, &theirs).is_some_and(|base| base["spec"].get("caBundle").is_none()));
+        assert!(without_built_in_settings(&object("v1.metrics.k8s.io", "kube-metrics"), &theirs).is_some());
+        assert_eq!(without_built_in_settings(&ours, &ours), None);
+        assert_eq!(without_built_in_settings(&ours, &json!({"spec": {"insecureSkipTLSVerify": true}})), None);
+        assert_eq!(without_built_in_settings(&theirs, &theirs), None);
+        assert_eq!(without_built_in_settings(&object("v1.example.com", "kube-metrics"), &theirs), None);
     }
 }

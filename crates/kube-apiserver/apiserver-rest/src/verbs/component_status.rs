@@ -21,7 +21,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let all = all(call).await;
     let info = &call.request.info;
     if info.name.is_empty() || info.verb == "list" {
-        return read::computed(call, &all);
+        return read::reply_with_computed(call, &all);
     }
     let found = all.iter().find(|component| meta::name(component) == info.name);
     let found = found.ok_or_else(|| ApiError::not_found(call.kind.row.group_resource(), &info.name))?;
@@ -37,12 +37,12 @@ async fn all(call: &Call<'_>) -> Vec<Value> {
     }
     let led = LEADER_LEASES.iter().map(|(name, lease)| {
         let lease = leases.cached("kube-system", lease).map(|entry| entry.value());
-        component(name, is_led(lease.as_ref(), call.request.now))
+        component(name, check_leader(lease.as_ref(), call.request.now))
     });
     led.chain([component("etcd-0", store)]).collect()
 }
 
-fn is_led(lease: Option<&Value>, now: Timestamp) -> Result<(), String> {
+fn check_leader(lease: Option<&Value>, now: Timestamp) -> Result<(), String> {
     let lease = lease.map(|lease| &lease["spec"]).ok_or("no leader: the leader election Lease does not exist")?;
     let renewed = lease["renewTime"].as_str().and_then(meta::time).ok_or("no leader: the Lease has no renewTime")?;
     let lasts = SignedDuration::from_secs(lease["leaseDurationSeconds"].as_i64().unwrap_or_default());
@@ -70,12 +70,12 @@ mod tests {
         let now: Timestamp = "2026-01-01T00:01:00Z".parse().expect("a time");
         let check = |renewed: &str, alive: bool| {
             let lease = json!({"spec": {"renewTime": renewed, "leaseDurationSeconds": 15}});
-            assert_eq!(is_led(Some(&lease), now).is_ok(), alive, "{renewed}");
+            assert_eq!(check_leader(Some(&lease), now).is_ok(), alive, "{renewed}");
         };
         check("2026-01-01T00:00:50.000000Z", true);
         check("2026-01-01T00:00:40.000000Z", false);
         check("9999-12-30T22:00:00.000000Z", true);
         check("", false);
-        assert!(is_led(None, now).is_err());
+        assert!(check_leader(None, now).is_err());
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn is_unsafe_delete(Call { api, request, .. }: &Call<'_>, body: &[u8]
     api.catalog().features.is_on(Gate::AllowUnsafeMalformedObjectDeletion)
         && match serde_json::from_slice(body) {
             Ok(Value::Object(options)) => options.get(UNSAFE_OPTION).is_some_and(|value| *value == true),
-            _ => request.query.truthy(UNSAFE_OPTION),
+            _ => request.query.boolean(UNSAFE_OPTION),
         }
 }
 

@@ -15,25 +15,25 @@ use serde_json::{Value, json};
 
 use crate::response::{Include, Table};
 
-const ENCODES: &str = "API types have string keys and encode into memory";
+const ALWAYS_ENCODES: &str = "API types have string keys and encode into memory";
 
 /// Encodes a JSON list from the cached bytes. As in upstream, items omit `kind` and `apiVersion`, except for custom
 /// resources.
 pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let row = &kind.row;
-    let (head, tail) = ends(&List::new(&row.list_kind(), &row.api_version(), metadata));
+    let (head, tail) = head_and_tail(&List::new(&row.list_kind(), &row.api_version(), metadata));
     let type_meta = kind.custom.is_none().then(|| object::type_meta(row));
     let length = (!items.is_packed()).then(|| {
-        let objects = items.total(|item| 1 + untyped(&item.body, &type_meta).len());
+        let objects = items.total(|item| 1 + without_type_meta(&item.body, &type_meta).len());
         head.len() + tail.len() + items.len().saturating_sub(1) + objects
     });
     let braces = std::iter::once(&b"{"[..]).chain(std::iter::repeat(&b",{"[..]));
     let pieces = items.zip(braces).flat_map(move |(item, brace)| {
-        [Bytes::from_static(brace), item.body.slice_ref(untyped(&item.body, &type_meta))]
+        [Bytes::from_static(brace), item.body.slice_ref(without_type_meta(&item.body, &type_meta))]
     });
     match length {
-        Some(length) => Payload::Parts(Parts::sized(length, around(head, pieces, tail))),
-        None => Parts::written(around(head, pieces, tail)),
+        Some(length) => Payload::Parts(Parts::sized(length, wrap_items(head, pieces, tail))),
+        None => Parts::unsized_payload(wrap_items(head, pieces, tail)),
     }
 }
 
@@ -49,11 +49,11 @@ pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Items) -> Payload {
             yaml::write(&Value::Array(vec![object]))
         })
     });
-    Parts::written([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
+    Parts::unsized_payload([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
 }
 
 /// Returns an object after its opening brace, without `kind` and `apiVersion` if `type_meta` is given.
-fn untyped<'a>(body: &'a [u8], type_meta: &Option<String>) -> &'a [u8] {
+fn without_type_meta<'a>(body: &'a [u8], type_meta: &Option<String>) -> &'a [u8] {
     type_meta.as_ref().and_then(|known| body.strip_prefix(known.as_bytes())).unwrap_or(&body[1..])
 }
 
@@ -74,15 +74,15 @@ impl<'a> List<'a> {
 }
 
 /// Returns the bytes before and after the items, taken from an encoding of the empty list.
-fn ends(empty: &impl Serialize) -> (Bytes, Bytes) {
-    let mut written = serde_json::to_vec(empty).expect(ENCODES);
+fn head_and_tail(empty: &impl Serialize) -> (Bytes, Bytes) {
+    let mut written = serde_json::to_vec(empty).expect(ALWAYS_ENCODES);
     written.push(b'\n');
     let head = Bytes::from(written);
     let items = head.len() - b"]}\n".len();
     (head.slice(..items), head.slice(items..))
 }
 
-fn around(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> impl Iterator<Item = Bytes> {
+fn wrap_items(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> impl Iterator<Item = Bytes> {
     std::iter::once(head).chain(pieces).chain(std::iter::once(tail))
 }
 
@@ -92,14 +92,14 @@ fn written(
     items: Items,
     write: impl Fn(&Entry, &mut String) -> (Bytes, &'static str) + Send + 'static,
 ) -> Payload {
-    let (head, tail) = ends(empty);
+    let (head, tail) = head_and_tail(empty);
     let pieces = items.enumerate().flat_map(move |(at, item)| {
         let mut text = String::with_capacity(256);
         text.extend((at > 0).then_some(','));
         let (shared, end) = write(&item, &mut text);
         [text.into(), shared, end.into()]
     });
-    Parts::written(around(head, pieces, tail))
+    Parts::unsized_payload(wrap_items(head, pieces, tail))
 }
 
 /// A `PartialObjectMetadata` up to its metadata.

@@ -9,19 +9,19 @@ const NOT_OLDER_THAN: &str = "NotOlderThan";
 /// Rejects the same combinations as upstream, with its messages.
 pub fn check(query: &Query, watch: bool) -> Result<(), ApiError> {
     query.integer("timeoutSeconds")?;
-    let errors = if watch { watching(query) } else { listing(query) };
+    let errors = if watch { validate_watch(query) } else { validate_list(query) };
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("meta.k8s.io", "ListOptions", "", &errors)) }
 }
 
-fn listing(query: &Query) -> ErrorList {
+fn validate_list(query: &Query) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = Path::new("resourceVersionMatch");
-    if let Some(matching) = query.filled("resourceVersionMatch") {
-        if query.filled("resourceVersion").is_none() {
+    if let Some(matching) = query.non_empty("resourceVersionMatch") {
+        if query.non_empty("resourceVersion").is_none() {
             let why = "resourceVersionMatch is forbidden unless resourceVersion is provided";
             errors.push(Error::forbidden(&path, why));
         }
-        not_with_continue(query, &mut errors);
+        forbid_with_continue(query, &mut errors);
         if !matches!(matching, "Exact" | NOT_OLDER_THAN) {
             errors.push(Error::not_supported(&path, matching, &["Exact", NOT_OLDER_THAN, ""]));
         }
@@ -36,11 +36,11 @@ fn listing(query: &Query) -> ErrorList {
     errors
 }
 
-fn watching(query: &Query) -> ErrorList {
+fn validate_watch(query: &Query) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = Path::new("resourceVersionMatch");
     let initial = query.get("sendInitialEvents").is_some();
-    let matching = query.filled("resourceVersionMatch");
+    let matching = query.non_empty("resourceVersionMatch");
     if initial && matching != Some(NOT_OLDER_THAN) {
         let why = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
         errors.push(Error::forbidden(&path, why));
@@ -53,13 +53,13 @@ fn watching(query: &Query) -> ErrorList {
         if matching != NOT_OLDER_THAN {
             errors.push(Error::not_supported(&path, matching, &[NOT_OLDER_THAN]));
         }
-        not_with_continue(query, &mut errors);
+        forbid_with_continue(query, &mut errors);
     }
     errors
 }
 
-fn not_with_continue(query: &Query, errors: &mut ErrorList) {
-    if query.filled("continue").is_some() {
+fn forbid_with_continue(query: &Query, errors: &mut ErrorList) {
+    if query.non_empty("continue").is_some() {
         let path = Path::new("resourceVersionMatch");
         errors.push(Error::forbidden(&path, "resourceVersionMatch is forbidden when continue is provided"));
     }

@@ -6,7 +6,7 @@ use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::accept::Encoding;
 use apiserver_model::http::reply::Reply;
-use apiserver_model::object::names_version;
+use apiserver_model::object::has_version;
 use apiserver_model::options::{Deletion, WriteOptions};
 use apiserver_model::validation;
 use apiserver_request::request::{Request, Writer};
@@ -43,7 +43,7 @@ pub(super) async fn post(
 ) -> Result<(StatusCode, Bytes), ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let mut object = decode::of_kind(request, kind, options.field_validation).await?;
-    validation::settle_namespace(kind, &mut object, &request.info.namespace)?;
+    validation::ensure_namespace(kind, &mut object, &request.info.namespace)?;
     let writer = Writer::of(request, options.dry_run);
     let created = create::create(deps, kind, &writer, object).await?;
     Ok((StatusCode::CREATED, conversion::bytes(deps.objects.converters(), kind, &created).await?))
@@ -75,7 +75,7 @@ pub(super) async fn put(
     decode::audit_defaults(request, kind, &object);
     let draft = |mut object: Value| {
         check_name(&object, &info.name)?;
-        validation::settle_namespace(kind, &mut object, &info.namespace)?;
+        validation::ensure_namespace(kind, &mut object, &info.namespace)?;
         defaulted(kind, object)
     };
     let mut object = draft(object)?;
@@ -83,7 +83,7 @@ pub(super) async fn put(
         object.edit(Changed::Spec)["spec"] = abridged.decoded_spec().clone();
     }
     let rules = if status { Rules::Status } else { Rules::Main };
-    let target = Target { conditional: names_version(&object), ..Target::of(kind, info, rules) };
+    let target = Target { conditional: has_version(&object), ..Target::of(kind, info, rules) };
     // Each attempt consumes the object. Retries are rare, so they decode the body again.
     let first = Mutex::new(Some(object));
     let next = || match first.lock().take() {
@@ -91,15 +91,15 @@ pub(super) async fn put(
         None => draft(decode::from_body(request, kind.object_schema(), &body, options.field_validation)?),
     };
     // Unlike upstream, a PUT to the status of a missing Service returns 404.
-    let mut may_make = !status && kind.strategy.allow_create_on_update();
+    let mut may_create = !status && kind.strategy.allow_create_on_update();
     loop {
         match update_drafted(deps, &writer, &target, abridged.take(), &|_| next()).await {
-            Err(error) if error.code() == 404 && may_make => {}
+            Err(error) if error.code() == 404 && may_create => {}
             updated => return Ok((StatusCode::OK, updated?)),
         }
-        match Box::pin(make(deps, kind, request, &writer, next()?.into_tree())).await {
+        match Box::pin(create_on_update(deps, kind, request, &writer, next()?.into_tree())).await {
             // Another client has just created the object, so replace it.
-            Err(error) if error.reason() == "AlreadyExists" => may_make = false,
+            Err(error) if error.reason() == "AlreadyExists" => may_create = false,
             made => return made,
         }
     }
@@ -108,7 +108,7 @@ pub(super) async fn put(
 /// Removes an unchanged spec from the body of a status PUT, unless the audit log records the body.
 fn without_spec(request: &Request, body: &(Encoding, Bytes), abridged: &Abridged) -> Option<(Encoding, Bytes)> {
     let mut is_recorded = false;
-    request.audit(|audit_context| is_recorded = audit_context.shows_requests());
+    request.audit(|audit_context| is_recorded = audit_context.records_request_body());
     if is_recorded || body.0 != Encoding::Json {
         return None;
     }
@@ -116,7 +116,7 @@ fn without_spec(request: &Request, body: &(Encoding, Bytes), abridged: &Abridged
 }
 
 /// Creates the object of a PUT.
-async fn make(
+async fn create_on_update(
     deps: &WriteDeps<'_>,
     kind: &Kind,
     request: &Request,
@@ -141,7 +141,7 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     let writer = Writer::of(request, options.dry_run);
     // An object that cannot be converted to the requested version must not be deleted through that version.
-    if kind.converter.is_some() && kind.kept.is_some() {
+    if kind.converter.is_some() && kind.stored_as.is_some() {
         Box::pin(objects::current(api, kind, &info.namespace, &info.name)).await?;
     }
     let deleted = delete::one(api, kind.storage_kind(), &writer, &info.namespace, &info.name, &options).await?;
@@ -187,7 +187,7 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
         }
     };
     // After a failure, start no more deletions. Those in progress finish, because they may have ClusterIPs to release.
-    let places = (0..items.len()).map_while(|at| failure.get().is_none().then_some(at));
-    stream::iter(places).for_each_concurrent(WORKERS, &delete).await;
+    let indexes = (0..items.len()).map_while(|at| failure.get().is_none().then_some(at));
+    stream::iter(indexes).for_each_concurrent(WORKERS, &delete).await;
     failure.into_inner().map_or_else(|| read::reply(call, Snapshot { items: items.into(), ..page }), Err)
 }

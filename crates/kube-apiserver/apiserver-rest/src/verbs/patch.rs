@@ -9,7 +9,7 @@ use apiserver_model::http::reply::Reply;
 use apiserver_model::http::{body, yaml};
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
-use apiserver_model::patch_operations::{self, Refused, apply_patch};
+use apiserver_model::patch_operations::{self, PatchError, apply_patch};
 use apiserver_model::{object, validation};
 use apiserver_request::request::{Request, Writer};
 use apiserver_storage::conversion;
@@ -47,36 +47,36 @@ enum Content {
 pub struct Patch {
     content: Content,
     /// Unknown and duplicate fields in the patch itself.
-    repeats: Vec<String>,
+    field_problems: Vec<String>,
 }
 
 impl Patch {
     pub fn parse(media_type: &str, bytes: &Bytes) -> Result<Self, ApiError> {
-        let mut repeats = Vec::new();
+        let mut field_problems = Vec::new();
         let mut content = match media_type {
             JSON_PATCH => Content::Json(operations(bytes)?),
             MERGE_PATCH => {
-                let mut patch = map(bytes)?;
+                let mut patch = parse_object(bytes)?;
                 drop_nulls(&mut patch, false);
                 Content::Merge(patch)
             }
             STRATEGIC if bytes.trim_ascii() == b"null" => Content::Strategic(Value::Null),
-            STRATEGIC => Content::Strategic(map(bytes)?),
-            APPLY => Content::Apply(configuration(bytes, &mut repeats)?),
+            STRATEGIC => Content::Strategic(parse_object(bytes)?),
+            APPLY => Content::Apply(configuration(bytes, &mut field_problems)?),
             _ => {
                 return Err(ApiError::new(415, "UnsupportedMediaType", "415: Unsupported Media Type").without_details());
             }
         };
         match content {
-            Content::Json(_) => repeats = patch_fields::of_json_patch(bytes),
-            Content::Merge(_) | Content::Strategic(_) => repeats = schema::duplicate_fields(bytes),
+            Content::Json(_) => field_problems = patch_fields::of_json_patch(bytes),
+            Content::Merge(_) | Content::Strategic(_) => field_problems = schema::duplicate_fields(bytes),
             Content::Apply(_) => {}
         }
         // Upstream decodes these without a schema, which turns 2.0 into 2.
         if let Content::Strategic(value) | Content::Apply(value) = &mut content {
             meta::whole_numbers(value);
         }
-        Ok(Self { content, repeats })
+        Ok(Self { content, field_problems })
     }
 
     /// Returns the configuration, if this is an apply.
@@ -88,15 +88,15 @@ impl Patch {
     }
 
     /// An apply updates `managedFields` itself.
-    pub fn owns(&self) -> Ownership {
-        if self.config().is_some() { Ownership::Settled } else { Ownership::Changes }
+    pub fn ownership(&self) -> Ownership {
+        if self.config().is_some() { Ownership::Tracked } else { Ownership::Changes }
     }
 
     pub fn options(&self, query: &Query) -> Result<WriteOptions, ApiError> {
         if self.config().is_some() { WriteOptions::of_apply(query) } else { WriteOptions::of_patch(query) }
     }
 
-    fn apply(&self, request: &Request, form: ObjectSchema<'_>, old: &Value) -> Result<Value, ApiError> {
+    fn apply(&self, request: &Request, schema: ObjectSchema<'_>, old: &Value) -> Result<Value, ApiError> {
         let mut new = match &self.content {
             Content::Strategic(_) => Value::Null,
             Content::Merge(patch) if patch["metadata"].get("managedFields").is_none() => {
@@ -106,28 +106,28 @@ impl Patch {
         };
         match &self.content {
             Content::Json(patch) => apply_patch(&mut new, patch).map_err(|error| match error {
-                Refused::Test(_) | Refused::Path(_) => patch_errors::rejected(),
-                Refused::Copies | Refused::Depth | Refused::Shifts => ApiError::too_large(error.to_string()),
+                PatchError::Test(_) | PatchError::Path(_) => patch_errors::rejected(),
+                PatchError::Copies | PatchError::Depth | PatchError::Shifts => ApiError::too_large(error.to_string()),
             })?,
             Content::Merge(patch) => json_patch::merge(&mut new, patch),
-            Content::Strategic(patch) => new = strategic(request, form, old, patch)?,
+            Content::Strategic(patch) => new = strategic(request, schema, old, patch)?,
             Content::Apply(_) => return Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, STRATEGIC])),
         }
         if !new.is_object() {
-            return Err(ApiError::bad_request(format!("the result of the patch is not a {} object", form.row.kind)));
+            return Err(ApiError::bad_request(format!("the result of the patch is not a {} object", schema.row.kind)));
         }
         Ok(new)
     }
 
     /// Applies the patch, and checks the result like an object that a client has sent.
-    pub fn checked(
+    pub fn apply_and_validate(
         &self,
         request: &Request,
-        form: ObjectSchema<'_>,
+        schema: ObjectSchema<'_>,
         old: &Value,
         validation: FieldValidation,
     ) -> Result<Value, ApiError> {
-        let mut new = self.apply(request, form, old)?;
+        let mut new = self.apply(request, schema, old)?;
         // Omit unchanged `managedFields` to avoid decoding them again. Omitted ones are kept.
         if let Some(Value::Object(metadata)) = new.get_mut("metadata")
             && metadata.get("managedFields") == old["metadata"].get("managedFields")
@@ -136,23 +136,24 @@ impl Patch {
         }
         let is_strategic = matches!(self.content, Content::Strategic(_));
         // The error lists the unknown fields of the result after the problems of the patch.
-        let is_refused = validation == FieldValidation::Strict && !self.repeats.is_empty();
-        match form.decode_value(&new, if is_refused { FieldValidation::Warn } else { validation }) {
+        let is_refused = validation == FieldValidation::Strict && !self.field_problems.is_empty();
+        match schema.decode_value(&new, if is_refused { FieldValidation::Warn } else { validation }) {
             Ok((_, unknown)) if is_refused => {
-                let problems = [&self.repeats[..], &unknown].concat().join(", ");
-                Err(self.refused(&new, &format!("strict decoding error: {problems}")))
+                let problems = [&self.field_problems[..], &unknown].concat().join(", ");
+                Err(self.invalid_result(&new, &format!("strict decoding error: {problems}")))
             }
             Ok((mut object, warnings)) => {
                 // Decoding drops empty lists, but this one clears the field managers.
                 if new["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
                     object["metadata"]["managedFields"] = Value::Array(Vec::new());
                 }
-                let repeats = self.repeats.iter().filter(|_| validation == FieldValidation::Warn).cloned();
-                repeats.chain(warnings).for_each(|w| request.warn(w));
+                let field_problems =
+                    self.field_problems.iter().filter(|_| validation == FieldValidation::Warn).cloned();
+                field_problems.chain(warnings).for_each(|w| request.warn(w));
                 Ok(object)
             }
-            Err(error @ DecodeError::Unfit { .. }) if !is_strategic || new["kind"] == *form.row.kind => {
-                Err(self.refused(&new, &error.cause()))
+            Err(error @ DecodeError::Unfit { .. }) if !is_strategic || new["kind"] == *schema.row.kind => {
+                Err(self.invalid_result(&new, &error.cause()))
             }
             Err(error) => Err(error.into()),
         }
@@ -160,7 +161,7 @@ impl Patch {
 
     /// Returns whether the patch has only status and metadata, like those of kubelets and those of labels or
     /// finalizers.
-    fn leaves_spec(&self) -> bool {
+    fn keeps_spec(&self) -> bool {
         let (Content::Merge(patch) | Content::Strategic(patch)) = &self.content else { return false };
         patch.as_object().is_some_and(|parts| parts.keys().all(|part| part == "status" || part == "metadata"))
     }
@@ -179,16 +180,16 @@ impl Patch {
     }
 
     /// Returns whether the patch specifies a resourceVersion.
-    pub fn names_version(&self) -> bool {
+    pub fn has_version(&self) -> bool {
         match &self.content {
             Content::Json(patch) => {
                 patch.iter().any(|operation| operation.path().as_str() == "/metadata/resourceVersion")
             }
-            Content::Merge(patch) | Content::Strategic(patch) | Content::Apply(patch) => object::names_version(patch),
+            Content::Merge(patch) | Content::Strategic(patch) | Content::Apply(patch) => object::has_version(patch),
         }
     }
 
-    fn refused(&self, new: &Value, why: &str) -> ApiError {
+    fn invalid_result(&self, new: &Value, why: &str) -> ApiError {
         match &self.content {
             Content::Strategic(patch) => {
                 patch_errors::invalid(&patch_errors::go_text(patch), &patch_errors::converter_message(why))
@@ -199,16 +200,16 @@ impl Patch {
 }
 
 /// Parses an apply configuration in YAML or JSON.
-fn configuration(bytes: &[u8], repeats: &mut Vec<String>) -> Result<Value, ApiError> {
+fn configuration(bytes: &[u8], field_problems: &mut Vec<String>) -> Result<Value, ApiError> {
     let value = match serde_json::from_slice(bytes) {
         Ok(value) => {
-            repeats.extend(patch_fields::of_json_configuration(bytes));
+            field_problems.extend(patch_fields::of_json_configuration(bytes));
             value
         }
         Err(_) => {
             let (value, repeated) =
                 yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error decoding YAML: {why}")))?;
-            repeats.extend(repeated);
+            field_problems.extend(repeated);
             value
         }
     };
@@ -221,7 +222,7 @@ fn configuration(bytes: &[u8], repeats: &mut Vec<String>) -> Result<Value, ApiEr
     }
 }
 
-fn map(bytes: &[u8]) -> Result<Value, ApiError> {
+fn parse_object(bytes: &[u8]) -> Result<Value, ApiError> {
     let map = serde_json::from_slice(bytes).ok().filter(Value::is_object);
     map.ok_or_else(|| {
         ApiError::bad_request(format!("error decoding patch: {}", malformed(bytes, "map[string]interface {}")))
@@ -271,12 +272,12 @@ fn is_client_side_apply(request: &Request) -> bool {
     request.query.get("fieldManager") == Some("kubectl-client-side-apply")
 }
 
-fn strategic(request: &Request, form: ObjectSchema<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
-    let node = form.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
+fn strategic(request: &Request, schema: ObjectSchema<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
+    let node = schema.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
     let (mut new, warnings) = schema::strategic_merge_with_warnings(old, patch, node, is_client_side_apply(request))?;
     warnings.into_iter().for_each(|warning| request.warn(warning));
     // A patch that was made from an old manifest may name another version.
-    form.row.set_type(&mut new);
+    schema.row.set_type(&mut new);
     Ok(new)
 }
 
@@ -296,7 +297,8 @@ pub(super) async fn patch_object(
     let options = patch.options(&request.query)?;
     let info = &request.info;
     let rules = if status { Rules::Status } else { Rules::Main };
-    let target = Target { conditional: patch.names_version(), owns: patch.owns(), ..Target::of(kind, info, rules) };
+    let target =
+        Target { conditional: patch.has_version(), ownership: patch.ownership(), ..Target::of(kind, info, rules) };
     let writer = Writer::of(request, options.dry_run);
     // A manifest exported with its status makes every client-side apply send such a patch.
     if !status && kind.row.has(Sub::Status) && patch.names_only("status") && !is_client_side_apply(request) {
@@ -307,15 +309,15 @@ pub(super) async fn patch_object(
     let makes = patch.config().filter(|_| !status);
     let whole = |old: &Value| defaulted(kind, patched(kind, request, &patch, old, &options)?);
     let ignores_spec = status && (kind.custom.is_some() || kind.is(crd::GROUP, crd::PLURAL));
-    let spares_spec = (ignores_spec || kind.strategy.has_independent_status()) && patch.leaves_spec();
-    let change = |old: &Value| if spares_spec { around_spec(old, status, &whole) } else { whole(old) };
+    let spares_spec = (ignores_spec || kind.strategy.has_independent_status()) && patch.keeps_spec();
+    let change = |old: &Value| if spares_spec { apply_without_spec(old, status, &whole) } else { whole(old) };
     for _ in 0..MAX_APPLY_ATTEMPTS {
         let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };
         let updated = update::update_drafted(deps, &writer, &target, abridged, &change).await;
         let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
             return Ok((StatusCode::OK, updated?));
         };
-        match Box::pin(make(deps, kind, request, config, &options, &writer)).await {
+        match Box::pin(create_on_apply(deps, kind, request, config, &options, &writer)).await {
             Err(error) if error.reason() == "AlreadyExists" => {}
             created => {
                 let created = conversion::bytes(deps.objects.converters(), kind, &created?).await?;
@@ -331,7 +333,7 @@ pub(super) async fn patch_object(
 }
 
 /// Applies a change that does not affect the spec, which is then neither decoded nor defaulted.
-fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<Draft, ApiError> {
+fn apply_without_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<Draft, ApiError> {
     // A custom resource need not have a spec.
     let Some(spec) = old.get("spec") else { return change(old) };
     // On failure, repeat with the whole object, because the error may quote it.
@@ -343,7 +345,7 @@ fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<D
 }
 
 /// Creates the object that an apply configuration describes.
-async fn make(
+async fn create_on_apply(
     deps: &WriteDeps<'_>,
     kind: &Kind,
     request: &Request,
@@ -359,11 +361,11 @@ async fn make(
         return Err(ApiError::conflict(kind.row.group_resource(), &request.info.name, &why));
     }
     update::check_name(&object, &request.info.name)?;
-    validation::settle_namespace(kind, &mut object, &request.info.namespace)?;
+    validation::ensure_namespace(kind, &mut object, &request.info.namespace)?;
     let mut new = defaulted(kind, object)?;
     kind.row.set_type(new.edit(Changed::Nothing));
     meta::metadata_mut(new.edit(Changed::Metadata)).remove("resourceVersion");
-    create::create_owned(deps, kind, writer, new).await
+    create::create_prepared(deps, kind, writer, new).await
 }
 
 pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
@@ -378,13 +380,14 @@ async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
     let media_type = body::media_type(&request.headers);
     let bytes = request.read_body().await?;
     let is_yaml = media_type == APPLY && !bytes.starts_with(b"{\"");
-    let patch = Patch::parse(media_type, &if is_yaml { bytes } else { body::as_text(bytes) })?;
-    if patch.config().is_some() && !patch.repeats.is_empty() {
-        let words = format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.repeats.join(", "));
+    let patch = Patch::parse(media_type, &if is_yaml { bytes } else { body::replace_invalid_utf8(bytes) })?;
+    if patch.config().is_some() && !patch.field_problems.is_empty() {
+        let words =
+            format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.field_problems.join(", "));
         match WriteOptions::of_apply(&request.query)?.field_validation {
             FieldValidation::Strict => return Err(ApiError::bad_request(words)),
             FieldValidation::Warn => {
-                patch.repeats.iter().flat_map(|keys| yaml::warnings(keys)).for_each(|key| request.warn(key))
+                patch.field_problems.iter().flat_map(|keys| yaml::warnings(keys)).for_each(|key| request.warn(key))
             }
             FieldValidation::Ignore => {}
         }
@@ -402,10 +405,10 @@ pub fn patched(
 ) -> Result<Value, ApiError> {
     let released = match &patch.content {
         _ if !kind.is("apiregistration.k8s.io", "apiservices") || !request.info.subresource.is_empty() => None,
-        Content::Apply(manifest) => super::built_in_metrics::released(old, manifest),
+        Content::Apply(manifest) => super::built_in_metrics::without_built_in_settings(old, manifest),
         // A client-side apply omits an unchanged caBundle, so it is dropped only where it would be invalid.
         Content::Merge(diff) | Content::Strategic(diff) if diff["spec"]["insecureSkipTLSVerify"] == true => {
-            super::built_in_metrics::released(old, diff)
+            super::built_in_metrics::without_built_in_settings(old, diff)
         }
         _ => None,
     };
@@ -413,7 +416,7 @@ pub fn patched(
     let old = released.as_ref().unwrap_or(old);
     let mut new = match patch.config() {
         Some(config) => applied(kind, request, config, Some(old), options)?,
-        None => patch.checked(request, kind.object_schema(), old, options.field_validation)?,
+        None => patch.apply_and_validate(request, kind.object_schema(), old, options.field_validation)?,
     };
     update::check_name(&new, meta::name(old))?;
     if !kind.row.namespaced() || meta::namespace(&new).is_empty() {
@@ -430,7 +433,7 @@ pub fn patched(
     let (uid, is_current) = (meta::uid(&new), meta::resource_version(&new) == meta::resource_version(old));
     if is_current && !uid.is_empty() && uid != meta::uid(old) {
         let error = Error::invalid(&Path::new("metadata.uid"), uid, "field is immutable");
-        validation::refuse(kind, old, &ErrorList::from_iter([error]))?;
+        validation::require_valid(kind, old, &ErrorList::from_iter([error]))?;
     }
     Ok(new)
 }
@@ -464,7 +467,7 @@ mod tests {
     fn versions_named() {
         let check = |media_type: &str, body: &'static str, expected: bool| {
             let patch = Patch::parse(media_type, &Bytes::from_static(body.as_bytes())).expect("a patch");
-            assert_eq!(patch.names_version(), expected, "{body}");
+            assert_eq!(patch.has_version(), expected, "{body}");
         };
         check(MERGE_PATCH, r#"{"metadata":{"resourceVersion":"7"}}"#, true);
         check(MERGE_PATCH, r#"{"metadata":{"labels":{"a":"b"}}}"#, false);
@@ -491,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_reach_the_spec_is_more_than_a_status() {
+    fn patches_that_may_touch_the_spec_are_detected() {
         for (media_type, body, expected) in [
             (STRATEGIC, r#"{"metadata":{"uid":"a"},"status":{}}"#, true),
             (STRATEGIC, r#"{"$patch":"replace","status":{}}"#, false),
@@ -499,7 +502,7 @@ mod tests {
             (JSON_PATCH, r#"[{"op":"copy","from":"/spec/nodeName","path":"/status/message"}]"#, false),
             (APPLY, r#"{"status":{}}"#, false),
         ] {
-            assert_eq!(Patch::parse(media_type, &body.into()).expect("a patch").leaves_spec(), expected, "{body}");
+            assert_eq!(Patch::parse(media_type, &body.into()).expect("a patch").keeps_spec(), expected, "{body}");
         }
     }
 }

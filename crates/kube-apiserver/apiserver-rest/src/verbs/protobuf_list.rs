@@ -7,7 +7,7 @@ use apiserver_model::catalog::Kind;
 use apiserver_model::http::accept::META_V1_BETA1;
 use apiserver_model::http::parts::Parts;
 use apiserver_model::http::reply::Payload;
-use apiserver_model::http::wire::{METADATA, encoded, named};
+use apiserver_model::http::wire::{METADATA, encoded, schema_by_name};
 use apiserver_storage::cache::{Entry, Items};
 use bytes::Bytes;
 use serde_json::Value;
@@ -33,14 +33,14 @@ pub fn metadata_list(version: &str, metadata: &Value, items: &Items) -> Option<P
 }
 
 /// Returns the tag and length prefix of an item.
-fn before(number: u32, length: usize) -> Vec<u8> {
+fn item_prefix(number: u32, length: usize) -> Vec<u8> {
     let mut head = Vec::with_capacity(6);
     protobuf::field_head(number, length, &mut head);
     head
 }
 
 fn items_length(items: &Items, length: impl Fn(&Entry) -> usize) -> usize {
-    let with_head = |length: usize| before(ITEMS, length).len() + length;
+    let with_head = |length: usize| item_prefix(ITEMS, length).len() + length;
     let sum = || items.total(|entry| with_head(length(entry)));
     if items.len() > MANY_ITEMS { blocking::run_blocking(sum) } else { sum() }
 }
@@ -54,10 +54,10 @@ fn enveloped(
 ) -> Option<Payload> {
     // In v1beta1, this list has its items in field 1 and its metadata in field 2.
     let (of_metadata, of_items) = if version == META_V1_BETA1 { (ITEMS, METADATA) } else { (METADATA, ITEMS) };
-    let metadata = protobuf::field(of_metadata, &encoded(metadata, &named(LIST_META)?)?);
+    let metadata = protobuf::field(of_metadata, &encoded(metadata, &schema_by_name(LIST_META)?)?);
     let mut head = protobuf::envelope_head(version, kind, metadata.len() + items_length);
     head.extend(metadata);
-    let pieces = messages.flat_map(move |message| [before(of_items, message.len()).into(), message]);
+    let pieces = messages.flat_map(move |message| [item_prefix(of_items, message.len()).into(), message]);
     Some(Payload::Parts(Parts::sized(head.len() + items_length, std::iter::once(head.into()).chain(pieces))))
 }
 

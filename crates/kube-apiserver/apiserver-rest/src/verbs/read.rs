@@ -28,7 +28,7 @@ use crate::response::{self, Include};
 /// Objects read from the store at once for a page at an old revision.
 const STORE_PAGE: u16 = 500;
 /// The most objects that are listed from the store when the cache lags.
-const SHORT_LIST: usize = 2000;
+const MAX_STORE_LIST: usize = 2000;
 
 /// A GET or LIST request, and the storage that answers it.
 #[derive(Clone, Copy)]
@@ -41,19 +41,19 @@ pub(super) struct Read<'a> {
 
 pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
-    refuse_export(&request.query)?;
+    reject_export(&request.query)?;
     let features = api.catalog().features;
     let entry = find(&Read { resource: &api.caches().resource(kind), kind, request, features }).await?;
     let entry = entry.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
-    if let Some(node) = response::wanted_message(call) {
+    if let Some(node) = response::protobuf_schema(call) {
         return Ok(response::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
     }
     response::object(call, StatusCode::OK, conversion::bytes(api, kind, &entry.body).await?)
 }
 
 /// Rejects the removed `export` parameter, whose users expect an object without cluster-specific fields.
-pub(crate) fn refuse_export(query: &Query) -> Result<(), ApiError> {
-    if query.truthy("export") {
+pub(crate) fn reject_export(query: &Query) -> Result<(), ApiError> {
+    if query.boolean("export") {
         return Err(ApiError::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
     }
     Ok(())
@@ -95,7 +95,7 @@ fn decoded(kind: &Kind, key: &str, stored: &store::Stored) -> Option<Arc<Entry>>
 }
 
 fn revision(query: &Query) -> Result<Option<u64>, ApiError> {
-    let Some(text) = query.filled("resourceVersion") else { return Ok(None) };
+    let Some(text) = query.non_empty("resourceVersion") else { return Ok(None) };
     let invalid = || {
         let why = format!("strconv.ParseUint: parsing {text:?}: invalid syntax");
         ApiError::bad_request(format!("invalid resource version: resourceVersion: Invalid value: {text:?}: {why}"))
@@ -160,17 +160,17 @@ impl Continue {
 
 /// The resourceVersions that a list may be served at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum VersionMatch {
     Latest,
     Any,
     NotOlderThan(u64),
     Exact(u64),
 }
 
-impl Wanted {
+impl VersionMatch {
     fn parse(query: &Query, limit: usize) -> Result<Self, ApiError> {
         let version = revision(query)?;
-        let matching = query.filled("resourceVersionMatch");
+        let matching = query.non_empty("resourceVersionMatch");
         match (matching, version) {
             (Some("NotOlderThan"), Some(0)) | (None, Some(0)) => Ok(Self::Any),
             (Some("NotOlderThan"), Some(revision)) => Ok(Self::NotOlderThan(revision)),
@@ -206,17 +206,17 @@ pub(super) async fn select(
     list_options::check(query, false)?;
     let wanted = Selection::parse(&kind.row, &request.info.namespace, query)?;
     // Fields can be selected only after the conversion webhook has run, so such a list is not paginated.
-    let late = kind.converter.is_some() && wanted.selects_content();
-    let selection = if late { wanted.of_any_version() } else { wanted.clone() };
+    let selects_after_conversion = kind.converter.is_some() && wanted.selects_content();
+    let selection = if selects_after_conversion { wanted.without_versioned_fields() } else { wanted.clone() };
     let limit = usize::try_from(query.integer("limit")?.unwrap_or(0)).unwrap_or(0);
-    let limit = if late { 0 } else { limit };
+    let limit = if selects_after_conversion { 0 } else { limit };
     resource.ready().await?;
     // Look up the cache only after waiting, because that of a custom resource may have been replaced.
     let cache = || resource.cache().ok_or_else(ApiError::no_such_path);
-    let mut page = match query.filled("continue") {
+    let mut page = match query.non_empty("continue") {
         Some(token) => {
             let token = Continue::decode(token)?;
-            if query.filled("resourceVersion").is_some_and(|version| version != "0") {
+            if query.non_empty("resourceVersion").is_some_and(|version| version != "0") {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
             let at = if token.rv < 0 { resource.feed().fresh().await? } else { token.rv.unsigned_abs() };
@@ -227,22 +227,22 @@ pub(super) async fn select(
             }
             at_revision(read, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
         }
-        None => match Wanted::parse(query, limit)? {
-            Wanted::Exact(revision) => {
+        None => match VersionMatch::parse(query, limit)? {
+            VersionMatch::Exact(revision) => {
                 resource.feed().wait_for(revision).await?;
                 at_revision(read, &*cache()?, &selection, None, revision, limit).await?
             }
-            Wanted::Latest => latest(read, &selection, limit).await?,
-            Wanted::NotOlderThan(revision) => {
+            VersionMatch::Latest => latest(read, &selection, limit).await?,
+            VersionMatch::NotOlderThan(revision) => {
                 resource.feed().wait_for(revision).await?;
                 cached(read, &*cache()?, &selection, limit)?
             }
-            Wanted::Any => cached(read, &*cache()?, &selection, if paginates_version_zero { limit } else { 0 })?,
+            VersionMatch::Any => cached(read, &*cache()?, &selection, if paginates_version_zero { limit } else { 0 })?,
         },
     };
     if kind.converts_locally() || kind.converter.is_some() {
         let mut items = conversion::entries(webhooks, kind, page.items.into_vec()).await?;
-        items.retain(|entry| !late || wanted.matches(entry));
+        items.retain(|entry| !selects_after_conversion || wanted.matches(entry));
         page.items = items.into();
     }
     Ok(page)
@@ -256,25 +256,25 @@ async fn latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<
     let revision = newest_revision(read).await?;
     let reached = resource.feed().reach_soon(revision).await;
     let cache = resource.cache().ok_or_else(ApiError::no_such_path)?;
-    let is_short = || (1..=SHORT_LIST).contains(&limit) || cache.len() <= SHORT_LIST;
+    let is_short = || (1..=MAX_STORE_LIST).contains(&limit) || cache.len() <= MAX_STORE_LIST;
     match reached {
         Ok(()) => cached(read, &cache, selection, limit),
         Err(_) if is_short() => Box::pin(from_store(read, selection, None, revision, limit)).await,
-        Err(late) => Err(late),
+        Err(selects_after_conversion) => Err(selects_after_conversion),
     }
 }
 
 fn cached(read: &Read<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
-    // Read first: the list can only be newer than this.
+    // Read the revision first, so that the list is at least as new.
     let progress = read.resource.feed().revision();
-    let mut page = intact(read, cache, selection, || cache.snapshot(selection, None, limit))?;
+    let mut page = list_checked(read, cache, selection, || cache.snapshot(selection, None, limit))?;
     page.revision = page.revision.max(progress);
     Ok(page)
 }
 
 /// Runs `list`, unless the selection could include an unreadable object.
-fn intact<T>(read: &Read<'_>, cache: &Cache, selection: &Selection, list: impl Fn() -> T) -> Result<T, ApiError> {
-    cache.intact(|key| selection.may_select(key), list).map_err(|error| {
+fn list_checked<T>(read: &Read<'_>, cache: &Cache, selection: &Selection, list: impl Fn() -> T) -> Result<T, ApiError> {
+    cache.read_checked(|key| selection.may_select(key), list).map_err(|error| {
         list_error(read.features, read.kind, read.resource.prefix(), &cache.corrupt_keys(selection, MAX_CAUSES))
             .unwrap_or(error)
     })
@@ -296,7 +296,7 @@ async fn at_revision(
     }
     let reached = resource.feed().revision() >= revision;
     let list = || reached.then(|| cache.snapshot_at(selection, after.as_deref(), limit, revision)).flatten();
-    match intact(read, cache, selection, list)? {
+    match list_checked(read, cache, selection, list)? {
         Some(listed) => Ok(listed),
         None => from_store(read, selection, after, revision, limit).await,
     }
@@ -333,7 +333,7 @@ async fn from_store(
             if limit > 0 && items.len() == limit {
                 let left = page.count.saturating_sub(at as u64 + 1).max(u64::from(page.more || total > at as u64 + 1));
                 let next_after = (left > 0).then(|| key.to_owned());
-                let remaining = next_after.as_ref().filter(|_| selection.is_plain()).map(|_| left);
+                let remaining = next_after.as_ref().filter(|_| selection.has_no_selectors()).map(|_| left);
                 return Ok(Snapshot { items: items.into(), revision, next_after, remaining });
             }
         }
@@ -355,7 +355,7 @@ async fn expired(read: &Read<'_>, after: Option<String>) -> ApiError {
 }
 
 /// Responds with a list of objects that were computed for this request.
-pub fn computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
+pub fn reply_with_computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let selection = Selection::parse(&kind.row, &request.info.namespace, &request.query)?;
     let entry = |object: &Value| {
@@ -398,7 +398,7 @@ pub fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
     }
     let payload = match request.accept.shape {
         Shape::Object => list_encoding::objects(kind, &metadata, page.items),
-        Shape::Metadata(_) => return Err(response::no_object(&kind.row)),
+        Shape::Metadata(_) => return Err(response::not_an_object_error(&kind.row)),
         Shape::MetadataList(version) => list_encoding::metadata(version, &metadata, page.items),
         Shape::Table(version) => {
             list_encoding::table(kind, version, metadata, page.items, request.now, Include::parse(request)?)
@@ -412,7 +412,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_continue_token_survives_and_nonsense_does_not() {
+    fn continue_tokens_round_trip_and_invalid_ones_fail() {
         let token = Continue { v: "meta.k8s.io/v1".to_owned(), rv: 7, start: "ns/a\0".to_owned() };
         assert_eq!(Continue::decode(&token.encode()).expect("its own token"), token);
         let newest = Continue { rv: -1, ..token };
@@ -429,16 +429,16 @@ mod tests {
     }
 
     #[test]
-    fn versions_wanted() {
-        let check = |query: &str, limit, expected: Option<Wanted>| {
-            assert_eq!(Wanted::parse(&Query::parse(query), limit).ok(), expected, "{query}");
+    fn resource_version_match_is_parsed() {
+        let check = |query: &str, limit, expected: Option<VersionMatch>| {
+            assert_eq!(VersionMatch::parse(&Query::parse(query), limit).ok(), expected, "{query}");
         };
-        check("", 0, Some(Wanted::Latest));
-        check("resourceVersion=0", 0, Some(Wanted::Any));
-        check("resourceVersion=5", 0, Some(Wanted::NotOlderThan(5)));
-        check("resourceVersion=5", 10, Some(Wanted::Exact(5)));
-        check("resourceVersion=5&resourceVersionMatch=Exact", 0, Some(Wanted::Exact(5)));
-        check("resourceVersion=5&resourceVersionMatch=NotOlderThan", 10, Some(Wanted::NotOlderThan(5)));
+        check("", 0, Some(VersionMatch::Latest));
+        check("resourceVersion=0", 0, Some(VersionMatch::Any));
+        check("resourceVersion=5", 0, Some(VersionMatch::NotOlderThan(5)));
+        check("resourceVersion=5", 10, Some(VersionMatch::Exact(5)));
+        check("resourceVersion=5&resourceVersionMatch=Exact", 0, Some(VersionMatch::Exact(5)));
+        check("resourceVersion=5&resourceVersionMatch=NotOlderThan", 10, Some(VersionMatch::NotOlderThan(5)));
         check("resourceVersion=x", 0, None);
     }
 }

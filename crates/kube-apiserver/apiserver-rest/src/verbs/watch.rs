@@ -37,17 +37,17 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Connections are spread over this many moments of the bookmark interval.
 const BOOKMARK_SLOTS: u32 = 600;
 /// A resumed watch with at most this timeout is about to end, so it gets a bookmark as soon as it has caught up.
-const BRIEF: Duration = Duration::from_secs(2);
+const SHORT_WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Caps the client's timeout, which could otherwise overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What the query asks of a watch.
+/// The query parameters of a watch.
 struct Options {
     start: Start,
     /// The requested resourceVersion, or zero.
     revision: u64,
-    fresh: Fresh,
-    is_brief: bool,
+    fresh: Freshness,
+    is_short: bool,
     bookmarks: bool,
     /// Whether a bookmark marks the end of the initial events.
     initial_end: bool,
@@ -55,16 +55,16 @@ struct Options {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fresh {
+enum Freshness {
     Any,
     Latest,
     Reached(u64),
 }
 
 impl Options {
-    /// Without timeoutSeconds a watch ends after a random time between `least` and its double.
-    fn parse(query: &Query, least: Duration) -> Result<Self, ApiError> {
-        let version = query.filled("resourceVersion").unwrap_or_default();
+    /// Without timeoutSeconds a watch ends after a random time between `min_timeout` and its double.
+    fn parse(query: &Query, min_timeout: Duration) -> Result<Self, ApiError> {
+        let version = query.non_empty("resourceVersion").unwrap_or_default();
         // Upstream reports this as an internal error.
         let why = "strconv.ParseUint: parsing";
         let invalid = || {
@@ -75,29 +75,29 @@ impl Options {
             )
         };
         let revision: u64 = if version.is_empty() { 0 } else { version.parse().map_err(|_| invalid())? };
-        let bookmarks = query.truthy("allowWatchBookmarks");
-        let initial = query.get("sendInitialEvents").map(|_| query.truthy("sendInitialEvents"));
+        let bookmarks = query.boolean("allowWatchBookmarks");
+        let initial = query.get("sendInitialEvents").map(|_| query.boolean("sendInitialEvents"));
         list_options::check(query, true)?;
         let (start, fresh) = match (initial, version, revision) {
-            (Some(true), "", _) => (Start::Now, Fresh::Latest),
-            (Some(true), _, revision) => (Start::Now, Fresh::Reached(revision)),
-            (Some(false), "" | "0", _) => (Start::After(u64::MAX), Fresh::Latest),
-            (None, "", _) => (Start::Now, Fresh::Latest),
-            (None, _, 0) => (Start::Now, Fresh::Any),
-            (_, _, revision) => (Start::After(revision), Fresh::Any),
+            (Some(true), "", _) => (Start::Now, Freshness::Latest),
+            (Some(true), _, revision) => (Start::Now, Freshness::Reached(revision)),
+            (Some(false), "" | "0", _) => (Start::After(u64::MAX), Freshness::Latest),
+            (None, "", _) => (Start::Now, Freshness::Latest),
+            (None, _, 0) => (Start::Now, Freshness::Any),
+            (_, _, revision) => (Start::After(revision), Freshness::Any),
         };
         let timeout = match query.integer("timeoutSeconds")?.unwrap_or(0) {
-            0 => least.mul_f64(1.0 + rand::random::<f64>()),
+            0 => min_timeout.mul_f64(1.0 + rand::random::<f64>()),
             seconds => Duration::from_secs(seconds.try_into().unwrap_or(0)),
         };
         let timeout = timeout.min(MAX_TIMEOUT);
-        let is_brief = bookmarks && timeout <= BRIEF && start == Start::After(revision);
-        let fresh = if is_brief { Fresh::Latest } else { fresh };
+        let is_short = bookmarks && timeout <= SHORT_WATCH_TIMEOUT && start == Start::After(revision);
+        let fresh = if is_short { Freshness::Latest } else { fresh };
         Ok(Self {
             start,
             revision,
             fresh,
-            is_brief,
+            is_short,
             bookmarks,
             initial_end: bookmarks && initial == Some(true),
             timeout,
@@ -119,9 +119,9 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     resource.ready().await?;
     let feed = resource.feed();
     match options.fresh {
-        Fresh::Any => {}
-        Fresh::Latest => drop(feed.fresh().await?),
-        Fresh::Reached(revision) => feed.wait_for(revision).await?,
+        Freshness::Any => {}
+        Freshness::Latest => drop(feed.fresh().await?),
+        Freshness::Reached(revision) => feed.wait_for(revision).await?,
     }
     let resumable = match options.start {
         Start::After(revision) if revision != u64::MAX => Box::pin(resource.prepare_watch(revision)).await?,
@@ -135,10 +135,11 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     };
     let encoder = Encoder::new(kind, request)?;
     let content_type = encoder.content_type();
-    let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
+    let first = if kind.converter.is_some() { selection.without_versioned_fields() } else { selection.clone() };
     // Read this first, so that a bookmark never covers events that have not been sent.
     let reached = feed.revision();
-    let opened = cache.intact(|corrupt_key| first.may_select(corrupt_key), || Watcher::open(&cache, start, &first))?;
+    let opened =
+        cache.read_checked(|corrupt_key| first.may_select(corrupt_key), || Watcher::open(&cache, start, &first))?;
     match resumable.and(opened) {
         Ok((mut watcher, initial, revision)) => {
             if !options.bookmarks {
@@ -149,7 +150,9 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             let mut session = Session::new(call, feed.clone(), watcher, selection.clone(), encoder, &options, revision);
             match initial.len() {
                 0 => {}
-                1 if kind.converter.is_none() && initial.total(|entry| entry.body.len()) <= stall::SHORT => {
+                1 if kind.converter.is_none()
+                    && initial.total(|entry| entry.body.len()) <= stall::MAX_BUFFERED_BYTES =>
+                {
                     session.ready.extend(initial.map(|entry| session.encoder.entry(EventType::Added, &entry)));
                 }
                 _ => {
@@ -161,7 +164,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
                 }
             }
             let may_compress = options.initial_end && api.catalog().features.is_on(Gate::WatchListCompression);
-            Ok(if websocket::is_asked_for(&request.headers) {
+            Ok(if websocket::is_upgrade_request(&request.headers) {
                 Reply::stream(content_type, session.stream(Chunks::Messages))
             } else if may_compress && request.accept.gzip {
                 Reply::stream(content_type, session.stream(Chunks::Gzip))
@@ -178,7 +181,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
 }
 
-fn first_few(entries: &mut Items) -> Vec<Arc<Entry>> {
+fn next_initial_batch(entries: &mut Items) -> Vec<Arc<Entry>> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while bytes < BATCH_BYTES
         && let Some(entry) = entries.next()
@@ -233,8 +236,8 @@ struct Session {
     encoder: Encoder,
     /// The lowest revision for a bookmark, if bookmarks are requested. The client may come from a server that is ahead.
     bookmarks_from: Option<u64>,
-    /// Set for a [`BRIEF`] watch until it has sent its bookmark.
-    owes_bookmark: bool,
+    /// Set for a [`SHORT_WATCH_TIMEOUT`] watch until it has sent its bookmark.
+    is_bookmark_due: bool,
     /// The same for all watches of a connection, so that their bookmarks share writes.
     bookmark_slot: u32,
     deadline: Instant,
@@ -270,7 +273,7 @@ impl Session {
             watcher,
             selection,
             bookmarks_from: options.bookmarks.then_some(options.revision),
-            owes_bookmark: options.is_brief,
+            is_bookmark_due: options.is_short,
             bookmark_slot,
             deadline,
             timer: Box::pin(tokio::time::sleep_until(first_tick)),
@@ -291,7 +294,7 @@ impl Session {
             let compresses = chunks == Chunks::Gzip && session.initial.is_some();
             if chunks != Chunks::Messages {
                 frame = joined(frame, &mut session.ready, if compresses { BATCH_BYTES } else { HTTP2_FRAME_BYTES });
-                if let Some(rest) = stall::cut(&mut frame) {
+                if let Some(rest) = stall::split_frame(&mut frame) {
                     session.ready.push_front(rest);
                 }
             }
@@ -323,22 +326,22 @@ impl Session {
             if self.done {
                 return None;
             }
-            if self.owes_bookmark
+            if self.is_bookmark_due
                 && let Some(bookmark) = self.bookmark()
             {
-                self.owes_bookmark = false;
+                self.is_bookmark_due = false;
                 return Some(bookmark);
             }
             // An idle watch keeps no buffer.
             self.ready.shrink_to_fit();
-            connections::note_idle_watch();
+            connections::report_idle_watch();
             self.wait().await;
         }
     }
 
     /// Encodes the next batch of initial events.
     async fn take_initial(&mut self, initial: Revocable<Items>) -> Result<(), ApiError> {
-        let mut batch = initial.with(first_few).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
+        let mut batch = initial.with(next_initial_batch).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
         self.initial = (!batch.is_empty()).then_some(initial);
         // Without a webhook, objects are converted as they are encoded.
         if self.encoder.kind.converter.is_some() {

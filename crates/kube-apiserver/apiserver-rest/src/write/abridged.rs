@@ -119,7 +119,7 @@ impl Abridged {
 /// Returns the fields of the spec that a status write reads, for the kinds that can be abridged.
 fn needed_spec(kind: &Kind) -> Option<Fields> {
     if let Some(custom) = &kind.custom {
-        let is_unconverted = kind.kept.is_none() && kind.converter.is_none();
+        let is_unconverted = kind.stored_as.is_none() && kind.converter.is_none();
         return (is_unconverted && !custom.status_reads_spec()).then_some(Fields::Only(&[]));
     }
     match (&*kind.row.group, &*kind.row.plural) {

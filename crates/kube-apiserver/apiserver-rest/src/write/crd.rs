@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 pub const GROUP: &str = "apiextensions.k8s.io";
 pub const PLURAL: &str = "customresourcedefinitions";
 /// The finalizer that keeps a CRD until its custom resources are deleted.
-pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 const TERMINATING: &str = "Terminating";
 
 /// Adds the cleanup finalizer and the Terminating condition, as the first step of deleting a CRD.
-pub fn mark(definition: &mut Value, now: Timestamp) {
-    add_finalizer(definition, CLEANUP);
+pub fn mark_terminating(definition: &mut Value, now: Timestamp) {
+    add_finalizer(definition, CLEANUP_FINALIZER);
     let why = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     set_terminating(definition, ("True", "InstanceDeletionPending", why), now);
 }

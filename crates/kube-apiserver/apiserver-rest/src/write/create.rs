@@ -18,7 +18,7 @@ use super::update::Rules;
 use super::{WriteContext, managed_fields};
 
 /// How many names are tried if `generateName` produces one that is taken.
-const MAX_NAMES: usize = 8;
+const MAX_NAME_ATTEMPTS: usize = 8;
 
 /// Creates an object, from its decoded form to the store.
 pub async fn new_object(
@@ -41,11 +41,11 @@ pub(crate) async fn create(
     super::set_type(kind, &mut new);
     super::owners::dedup_before_admission(&mut new, writer);
     managed_fields::created(kind, writer, new.edit(Changed::Nothing));
-    create_owned(deps, kind, writer, new).await
+    create_prepared(deps, kind, writer, new).await
 }
 
 /// Like [`create`], for an object that already has its defaults and `managedFields`.
-pub(crate) async fn create_owned(
+pub(crate) async fn create_prepared(
     deps: &WriteDeps<'_>,
     kind: &Kind,
     writer: &Writer<'_>,
@@ -56,7 +56,7 @@ pub(crate) async fn create_owned(
         // Validation needs a name, but the real one is generated after admission.
         let prefix = name_prefix(&new).map(str::to_owned);
         if let Some(prefix) = &prefix {
-            new = named(new, prefix);
+            new = with_generated_name(new, prefix);
         }
         super::validate_draft(kind, &mut new, None, &ctx)?;
         if prefix.is_some() {
@@ -80,8 +80,8 @@ async fn write_path(deps: &WriteDeps<'_>, write: Write<'_>, mut new: Draft) -> R
     };
     let backup =
         (!can_prepare_twice(kind)).then(|| serde_json::to_vec(&*new)).transpose().map_err(ApiError::internal)?;
-    for _ in 0..MAX_NAMES {
-        new = named(new, &prefix);
+    for _ in 0..MAX_NAME_ATTEMPTS {
+        new = with_generated_name(new, &prefix);
         if let Ok(created) = attempt(deps, write, &mut new, has_version).await? {
             return Ok(created);
         }
@@ -122,7 +122,7 @@ async fn attempt(
         charge_and_store(deps, write, new).await
     }
     .await;
-    deps.settle(allocated, new, written.as_ref().map(Result::is_ok)).await;
+    deps.finish(allocated, new, written.as_ref().map(Result::is_ok)).await;
     written
 }
 
@@ -143,7 +143,7 @@ fn name_prefix(object: &Value) -> Option<&str> {
     Some(meta::text(object, "generateName")).filter(|prefix| meta::name(object).is_empty() && !prefix.is_empty())
 }
 
-fn named(mut new: Draft, prefix: &str) -> Draft {
+fn with_generated_name(mut new: Draft, prefix: &str) -> Draft {
     meta::set_text(new.edit(Changed::Metadata), "name", &names::generate(prefix, rand::random()));
     new
 }
@@ -151,7 +151,7 @@ fn named(mut new: Draft, prefix: &str) -> Draft {
 /// Sets the fields that the server and the kind's strategy control.
 fn prepare(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Context, ApiError> {
     let Write { kind, writer, .. } = write;
-    stamp(new.edit(Changed::Metadata), writer, kind);
+    set_creation_metadata(new.edit(Changed::Metadata), writer, kind);
     let ctx = super::context(new, writer, Rules::Main, "");
     deps.drop_gated(write, new);
     new.prepare_create(&*kind.strategy, &ctx).map_err(|e| validation::decode_error(&kind.row, &e))?;
@@ -170,14 +170,14 @@ async fn charge_and_store(
     if write.writer.dry_run
         && let Some(holder) = deps.objects.live(write.kind, meta::namespace(new), name).await?
     {
-        return Ok(Err(taken(gr, name, &holder.value)));
+        return Ok(Err(already_exists(gr, name, &holder.value)));
     }
     let charge = deps.admission.charge(write, new).await?;
     let stored = store(deps, write, new).await?;
     if stored.is_err() {
         deps.admission.refund(charge).await;
     }
-    Ok(stored.map_err(|holder| taken(gr, meta::name(new), &holder)))
+    Ok(stored.map_err(|holder| already_exists(gr, meta::name(new), &holder)))
 }
 
 /// Stores the object, leaving only its identity in `new`. If the name is taken, it restores `new` and returns the
@@ -187,14 +187,14 @@ async fn charge_and_store(
 /// The namespace controller's five-second wait does not cover slow webhooks.
 async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Result<Bytes, Value>, ApiError> {
     let (kind, dry_run) = (write.kind, write.writer.dry_run);
-    let namespace = deps.admission.open_namespace(write, new, false).await?;
+    let namespace = deps.admission.active_namespace(write, new, false).await?;
     let guard = namespace.as_ref().map(|(key, revision)| (key.as_str(), *revision));
     let encoded = deps.objects.encode(kind, new).await?;
     keep_identity(new.edit(Changed::Anything));
     let mut swapped = deps.objects.write(kind, &encoded, Precondition { at: 0, guard }, dry_run).await?;
     if matches!(swapped, Swapped::Conflict(None)) {
         // Comparing the revision again would starve creates in a frequently updated namespace.
-        deps.admission.open_namespace(write, new, true).await?;
+        deps.admission.active_namespace(write, new, true).await?;
         swapped = Box::pin(deps.objects.write(kind, &encoded, 0.into(), dry_run)).await?;
     }
     Ok(match swapped {
@@ -207,7 +207,7 @@ async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Resul
 }
 
 /// Returns AlreadyExists. For an object that is being deleted, the message tells installers that a retry can succeed.
-fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
+fn already_exists(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
     let mut status = ApiError::already_exists(gr, name).into_status();
     if meta::is_deleting(holder) {
         status.message = status.message.map(|message| format!("object is being deleted: {message}"));
@@ -226,7 +226,7 @@ fn clear_server_metadata(object: &mut Value) {
     }
 }
 
-fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
+fn set_creation_metadata(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
     clear_server_metadata(object);
     let metadata = meta::metadata_mut(object);
     metadata.insert("uid".to_owned(), uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string().into());
@@ -243,10 +243,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_be_taken_by_what_is_going() {
+    fn already_exists_mentions_a_pending_deletion() {
         let check = |metadata: Value, expected: &str| {
             let gr = GroupResource { group: "", resource: "pods" };
-            let error = taken(gr, "a", &json!({"metadata": metadata}));
+            let error = already_exists(gr, "a", &json!({"metadata": metadata}));
             assert_eq!((error.reason(), error.to_string().as_str()), ("AlreadyExists", expected));
         };
         check(json!({}), r#"pods "a" already exists"#);

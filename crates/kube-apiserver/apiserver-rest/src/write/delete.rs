@@ -52,7 +52,7 @@ pub(crate) async fn delete(
     let gr = kind.row.group_resource();
     let key = deps.objects.key(namespace, name);
     let mut lock = if options.resource_version.is_some() { None } else { Some(deps.locks.begin(&key).await) };
-    let mut current = deps.objects.first(kind, namespace, name, writer.dry_run).await?;
+    let mut current = deps.objects.initial(kind, namespace, name, writer.dry_run).await?;
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
         match attempt(deps, kind, writer, &mut old, options).await {
@@ -76,7 +76,7 @@ async fn attempt(
     options: &Deletion,
 ) -> Result<(Swapped, bool), ApiError> {
     check_preconditions(kind, &old.value, options)?;
-    let grace = grace(kind, &old.value, options)?;
+    let grace = grace_period(kind, &old.value, options)?;
     // As upstream, admission sees the options of a collection delete as they were sent.
     let is_collection = writer.request.is_some_and(|request| request.info.verb == "deletecollection");
     let shown = Deletion {
@@ -91,7 +91,7 @@ async fn attempt(
     drop(before);
     // A namespace always becomes Terminating first, even if it has no finalizers.
     let begins = kind.is("", "namespaces") && !meta::is_deleting(&old.value);
-    if is_done(kind, &marked) && !begins {
+    if is_removable(kind, &marked) && !begins {
         // Kinds without graceful deletion are removed without a deletionTimestamp.
         if grace.is_some() {
             replace_parts(&mut old.value, marked);
@@ -115,7 +115,7 @@ async fn attempt(
     Ok((deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await?, false))
 }
 
-/// Copies the top-level fields that [`mark`] and [`is_done`] use, without `managedFields`.
+/// Copies the top-level fields that [`mark`] and [`is_removable`] use, without `managedFields`.
 fn marked_parts(kind: &Kind, object: &Value) -> Value {
     if kind.is("", "namespaces") || kind.is(crd::GROUP, crd::PLURAL) {
         return object::without_managed_fields(object);
@@ -172,7 +172,7 @@ pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> R
 }
 
 /// Returns the grace period in seconds, or `None` for kinds without graceful deletion.
-fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>, ApiError> {
+fn grace_period(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>, ApiError> {
     // Only these fields decide a pod's grace period, so its containers and volumes are not decoded.
     let excerpt = (kind.is("", "pods") && object["spec"].is_object()).then(|| {
         let (node, seconds) = (&object["spec"]["nodeName"], &object["spec"]["terminationGracePeriodSeconds"]);
@@ -202,7 +202,7 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
     let before = old.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
     let since = meta::deletion_timestamp(old);
     // An object that is already terminating is left unchanged, unless the grace period is shortened.
-    let waits = before.map_or(is_being_emptied(kind, old), |before| before > 0 && seconds >= before);
+    let waits = before.map_or(has_spec_finalizers(kind, old), |before| before > 0 && seconds >= before);
     if since.is_some() && waits {
         return object;
     }
@@ -233,7 +233,7 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
     }
     if is_definition {
         meta::metadata_mut(&mut object).remove("deletionGracePeriodSeconds");
-        crd::mark(&mut object, writer.now);
+        crd::mark_terminating(&mut object, writer.now);
     }
     object
 }
@@ -285,13 +285,13 @@ fn set_propagation(object: &mut Value, propagation: Propagation) {
 }
 
 /// Returns whether a marked object has no grace period or finalizers left.
-fn is_done(kind: &Kind, object: &Value) -> bool {
+fn is_removable(kind: &Kind, object: &Value) -> bool {
     let grace = object.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
-    grace == 0 && meta::finalizers(object).is_empty() && !is_being_emptied(kind, object)
+    grace == 0 && meta::finalizers(object).is_empty() && !has_spec_finalizers(kind, object)
 }
 
 /// A namespace has finalizers in its spec too. Once they are gone, it is deleted like anything else.
-fn is_being_emptied(kind: &Kind, object: &Value) -> bool {
+fn has_spec_finalizers(kind: &Kind, object: &Value) -> bool {
     let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
     kind.is("", "namespaces") && spec.is_some_and(|f| !f.is_empty())
 }
@@ -313,10 +313,10 @@ mod tests {
         let (kind, user) = (kind(plural), User::loopback());
         let now = "2026-01-01T00:00:00Z".parse().expect("a time");
         let writer = Writer { user: &user, now, dry_run: false, request: None };
-        let grace = grace(&kind, &object, &options).expect("fits");
+        let grace = grace_period(&kind, &object, &options).expect("fits");
         let marked = mark(&kind, &object, &writer, propagation(&kind, &object, &writer, &options), grace);
         let metadata = &marked["metadata"];
-        let got = (is_done(&kind, &marked), metadata["deletionTimestamp"].clone(), metadata["finalizers"].clone());
+        let got = (is_removable(&kind, &marked), metadata["deletionTimestamp"].clone(), metadata["finalizers"].clone());
         assert_eq!(got, expected);
     }
 

@@ -43,7 +43,7 @@ impl<'a> WriteDeps<'a> {
         }
     }
 
-    /// Allocates the ClusterIPs and NodePorts of a Service. The result must be passed to [`Self::settle`].
+    /// Allocates the ClusterIPs and NodePorts of a Service. The result must be passed to [`Self::finish`].
     pub async fn allocate(&self, write: Write<'_>, new: &mut Draft) -> Result<Option<Allocated>, ApiError> {
         let Some(api) = self.services else { return Ok(None) };
         let service = new.edit(Changed::Spec);
@@ -51,9 +51,9 @@ impl<'a> WriteDeps<'a> {
     }
 
     /// Releases the allocations that the Service does not use, depending on whether it was written.
-    pub async fn settle(&self, allocated: Option<Allocated>, service: &Value, written: Result<bool, &ApiError>) {
+    pub async fn finish(&self, allocated: Option<Allocated>, service: &Value, written: Result<bool, &ApiError>) {
         if let Some((api, allocated)) = self.services.zip(allocated) {
-            Box::pin(allocated.settle(api, service, written)).await;
+            Box::pin(allocated.finish(api, service, written)).await;
         }
     }
 
@@ -113,7 +113,7 @@ pub(crate) trait AdmissionChain: Send + Sync {
     /// Returns the store key and revision of the namespace that accepts a new object, if the create depends on one.
     ///
     /// With `fresh`, it first waits for the caches to catch up with the store.
-    fn open_namespace<'a>(
+    fn active_namespace<'a>(
         &'a self,
         write: Write<'a>,
         new: &'a Value,
@@ -161,7 +161,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
 
     fn type_check(&self, kind: &Kind, new: &mut Draft) {
         if kind.is("admissionregistration.k8s.io", "validatingadmissionpolicies") {
-            type_checking::settle(&self.0.catalog(), kind, new.edit(Changed::Anything));
+            type_checking::update_status(&self.0.catalog(), kind, new.edit(Changed::Anything));
         }
     }
 
@@ -181,7 +181,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
         Box::pin(charge.refund(self.0))
     }
 
-    fn open_namespace<'a>(
+    fn active_namespace<'a>(
         &'a self,
         write: Write<'a>,
         new: &'a Value,
@@ -191,7 +191,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
             if fresh {
                 self.0.caches().fresh().await?;
             }
-            let revision = chain::open_namespace(&self.attributes(write), new).await?;
+            let revision = chain::active_namespace(&self.attributes(write), new).await?;
             let namespaces = || self.0.caches().resource(&self.0.cached("namespaces").kind);
             Ok(revision.map(|revision| (namespaces().key("", meta::namespace(new)), revision)))
         })

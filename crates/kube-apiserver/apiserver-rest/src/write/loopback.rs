@@ -64,7 +64,7 @@ pub fn change<'a>(
             Ok(new)
         })
         .await;
-        unless_gone(counted("PUT", changed))
+        ignore_not_found(counted("PUT", changed))
     })
 }
 
@@ -76,7 +76,7 @@ pub fn remove<'a>(
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
         let deleted = delete::one(api, kind, &Writer::loopback(), namespace, name, &Deletion::default()).await;
-        unless_gone(counted("DELETE", deleted))
+        ignore_not_found(counted("DELETE", deleted))
     })
 }
 
@@ -87,7 +87,7 @@ fn counted<T>(method: &'static str, result: Result<T, ApiError>) -> Result<(), A
     result.map(drop)
 }
 
-fn unless_gone(done: Result<(), ApiError>) -> Result<(), ApiError> {
+fn ignore_not_found(done: Result<(), ApiError>) -> Result<(), ApiError> {
     match done {
         Err(error) if error.code() == 404 => Ok(()),
         done => done,

@@ -9,7 +9,7 @@ use apiserver_admission::dynamic::{self, TransientRequest};
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::body;
 use apiserver_model::object_schema::ObjectSchema;
-use apiserver_model::options::{MAX_MANAGER, check_manager};
+use apiserver_model::options::{MAX_MANAGER_LENGTH, check_manager};
 use apiserver_model::scale;
 use apiserver_model::webhook::WebhookTransport;
 use apiserver_request::request::{Request, Writer, conversions};
@@ -23,20 +23,20 @@ pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 const UNKNOWN: &str = "unknown";
 /// The manager of the existing fields, when an object without `managedFields` is first applied to. Unlike upstream's,
 /// its entry names no subresource, even if the apply is to one.
-const BEFORE: &str = "before-first-apply";
+const FIRST_APPLY: &str = "before-first-apply";
 /// The manager of the server's own writes.
 const SERVER: &str = "kube-apiserver";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The size limit of all annotations of an object together.
-const MAX_ANNOTATIONS: usize = 256 << 10;
+const MAX_ANNOTATIONS_BYTES: usize = 256 << 10;
 const MAX_SUBRESOURCE: usize = 256;
 
 /// Returns the request's `fieldManager`, or else the first word of its user agent.
 pub fn manager(request: &Request) -> Cow<'_, str> {
-    if let Some(given) = request.query.filled("fieldManager") {
+    if let Some(given) = request.query.non_empty("fieldManager") {
         return given.into();
     }
-    agent(request.header("user-agent")).into()
+    user_agent_prefix(request.header("user-agent")).into()
 }
 
 /// Returns whether the write is made for a server-side apply.
@@ -44,11 +44,11 @@ pub(super) fn is_apply(writer: &Writer<'_>) -> bool {
     writer.request.is_some_and(|request| request.info.verb == "patch" && body::media_type(&request.headers) == APPLY)
 }
 
-fn agent(header: &str) -> String {
+fn user_agent_prefix(header: &str) -> String {
     let agent = header.split('/').next().unwrap_or_default();
     let mut name = String::new();
     for letter in agent.chars().filter(|c| !c.is_control()) {
-        if name.len() + letter.len_utf8() > MAX_MANAGER {
+        if name.len() + letter.len_utf8() > MAX_MANAGER_LENGTH {
             break;
         }
         name.push(letter);
@@ -116,18 +116,18 @@ pub fn created(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
 }
 
 /// Gives `managedFields` to an object that is admitted but not stored, if a webhook or policy may see it.
-pub(crate) async fn own_transient(
+pub(crate) async fn track_transient(
     call: &TransientRequest<'_>,
-    form: ObjectSchema<'_>,
+    schema: ObjectSchema<'_>,
     object: &mut Value,
 ) -> Result<(), ApiError> {
-    let Some(node) = form.node() else { return Ok(()) };
+    let Some(node) = schema.node() else { return Ok(()) };
     if !dynamic::has_transient_rules(call, object).await? {
         return Ok(());
     }
     let writing = ManagedWrite {
         manager: manager(call.request),
-        api_version: form.row.api_version(),
+        api_version: schema.row.api_version(),
         now: meta::format_time(call.request.now),
         subresource: &call.request.info.subresource,
         reset: &FieldSet::default(),
@@ -152,7 +152,7 @@ pub async fn updated(
     if kind.converter.is_some() {
         let trial = || changed(kind, writer, subresource, old, &mut new.clone());
         // A failure to track field managers does not fail the update.
-        if let Err(error) = conversions::with_all(api, writer, trial).await {
+        if let Err(error) = conversions::resolve(api, writer, trial).await {
             tracing::warn!(
                 %error,
                 "failed to convert custom resource for managedFields; ownership in other versions may be stale"
@@ -163,7 +163,7 @@ pub async fn updated(
 }
 
 fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
-    let managed = given(old, new, subresource);
+    let managed = sent_or_stored_managers(old, new, subresource);
     let metadata = meta::metadata_mut(new);
     metadata.remove("managedFields");
     // An object without managers gets none until its first apply. For a Scale, only the managers of the replicas count.
@@ -173,7 +173,7 @@ fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new
         return managed.write(new);
     }
     let Some(writing) = ManagedWrite::new(kind, writer, subresource) else { return };
-    let scaled = is_scale.then(|| scale::without_zero(&kind.row, old, new)).flatten();
+    let scaled = is_scale.then(|| scale::without_zero_replicas(&kind.row, old, new)).flatten();
     apply::update(old, scaled.as_ref().unwrap_or(new), managed, writing.request()).write(new);
 }
 
@@ -191,7 +191,7 @@ pub fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
 }
 
 /// Returns the managers that the client sent, since it may change them, or else the stored ones.
-fn given(old: &Value, new: &Value, subresource: &str) -> Managed {
+fn sent_or_stored_managers(old: &Value, new: &Value, subresource: &str) -> Managed {
     let before = || Managed::of(old).unwrap_or_default();
     if !subresource.is_empty() {
         return before();
@@ -238,8 +238,12 @@ pub fn applied(
         let mut managed = Managed::of(live)
             .map_err(|error| ApiError::new(500, "", format!("failed to decode managed fields: {error}")))?;
         if managed.0.is_empty() && !meta::uid(live).is_empty() {
-            managed =
-                apply::update(&empty, live, managed, apply::Request { manager: BEFORE, subresource: "", ..request });
+            managed = apply::update(
+                &empty,
+                live,
+                managed,
+                apply::Request { manager: FIRST_APPLY, subresource: "", ..request },
+            );
         }
         Ok::<_, ApiError>(apply::apply(live, config, managed, request, force))
     };
@@ -247,7 +251,7 @@ pub fn applied(
     // A configuration applied to a Scale is not a manifest of the object.
     let migrates = &*writing.manager == "kubectl" && subresource != Sub::Scale.name();
     if let (Err(apply::ApplyError::Conflicts(conflicts)), true) = (&outcome, migrates) {
-        outcome = match unsettled(live, conflicts, request) {
+        outcome = match conflicts_left(live, conflicts, request) {
             Some(conflicts) if conflicts.is_empty() => attempt(true)?,
             Some(conflicts) => Err(apply::ApplyError::Conflicts(conflicts)),
             None => outcome,
@@ -257,7 +261,7 @@ pub fn applied(
         format!("{}/{}; {}, Kind={}", meta::namespace(config), meta::name(config), writing.api_version, row.kind);
     let (mut object, managed) = outcome.map_err(|error| error.into_api_error(&name))?;
     if migrates {
-        note_last_applied(&mut object, config);
+        update_last_applied(&mut object, config);
     }
     meta::metadata_mut(&mut object);
     managed.write(&mut object);
@@ -266,7 +270,11 @@ pub fn applied(
 
 /// Returns the conflicts that remain after ignoring fields set by client-side apply, or `None` if the object was not
 /// applied that way.
-fn unsettled(live: &Value, conflicts: &[apply::Conflict], request: apply::Request<'_>) -> Option<Vec<apply::Conflict>> {
+fn conflicts_left(
+    live: &Value,
+    conflicts: &[apply::Conflict],
+    request: apply::Request<'_>,
+) -> Option<Vec<apply::Conflict>> {
     let text = meta::annotation(live, LAST_APPLIED).filter(|text| !text.is_empty())?;
     let last: Value = serde_json::from_str(text).ok()?;
     if last["apiVersion"] != request.api_version {
@@ -277,7 +285,7 @@ fn unsettled(live: &Value, conflicts: &[apply::Conflict], request: apply::Reques
 }
 
 /// Updates an existing last-applied annotation, so that client-side apply keeps working.
-fn note_last_applied(object: &mut Value, config: &Value) {
+fn update_last_applied(object: &mut Value, config: &Value) {
     if meta::annotation(object, LAST_APPLIED).is_none_or(str::is_empty) {
         return;
     }
@@ -288,31 +296,31 @@ fn note_last_applied(object: &mut Value, config: &Value) {
     let Some(annotations) = object["metadata"]["annotations"].as_object_mut() else { return };
     annotations.insert(LAST_APPLIED.to_owned(), format!("{}\n", protobuf::escaped(&config.to_string())).into());
     let sizes = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len));
-    if sizes.sum::<usize>() > MAX_ANNOTATIONS {
+    if sizes.sum::<usize>() > MAX_ANNOTATIONS_BYTES {
         annotations.remove(LAST_APPLIED);
     }
 }
 
 /// Restores the managers' timestamps if nothing else has changed, so that the write is a no-op.
-pub fn settle_times(old: &Value, new: &mut Value) {
+pub fn restore_times_if_unchanged(old: &Value, new: &mut Value) {
     let (before, after) = (&old["metadata"], &new["metadata"]);
     let same_owners = || match (before["managedFields"].as_array(), after["managedFields"].as_array()) {
         (Some(one), Some(other)) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same_but(one, other, "time"))
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| equal_except(one, other, "time"))
         }
         _ => false,
     };
     if before["managedFields"] != after["managedFields"]
         && same_owners()
-        && same_but(before, after, "managedFields")
-        && same_but(old, new, "metadata")
+        && equal_except(before, after, "managedFields")
+        && equal_except(old, new, "metadata")
     {
         new["metadata"]["managedFields"] = before["managedFields"].clone();
     }
 }
 
 /// Returns whether two objects are equal except for `member`.
-fn same_but(one: &Value, other: &Value, member: &str) -> bool {
+fn equal_except(one: &Value, other: &Value, member: &str) -> bool {
     let (Some(one), Some(other)) = (one.as_object(), other.as_object()) else { return one == other };
     let others = |members: &Map<String, Value>| members.len() - usize::from(members.contains_key(member));
     others(one) == others(other)
@@ -327,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_applied_in_another_version_is_asked_too() {
+    fn managers_in_other_versions_conflict_too() {
         let catalog = Catalog::builtin();
         let of = |version: &str| catalog.find("autoscaling", version, "horizontalpodautoscalers").expect("built in");
         let (user, now) = (User::loopback(), "2026-01-01T00:00:00Z".parse().expect("a time"));
@@ -361,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_before_the_first_apply_has_an_owner() {
+    fn existing_fields_go_to_before_first_apply() {
         let catalog = Catalog::builtin();
         let kind = catalog.find("", "v1", "configmaps").expect("built in");
         let (user, now) = (User::loopback(), "2026-01-01T00:00:00Z".parse().expect("a time"));
@@ -372,7 +380,7 @@ mod tests {
         assert_eq!(changed["metadata"]["managedFields"], Value::Null, "an update owns nothing there");
         let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"a": "3"}});
         let refused = applied(kind, &writer, "", Some(&live), &config, false).expect_err("a conflict");
-        assert!(refused.status().message.as_deref().is_some_and(|words| words.contains(BEFORE)), "{refused}");
+        assert!(refused.status().message.as_deref().is_some_and(|words| words.contains(FIRST_APPLY)), "{refused}");
         assert!(applied(kind, &writer, "", Some(&live), &config, true).is_ok());
     }
 
@@ -380,14 +388,14 @@ mod tests {
     fn what_was_last_applied_is_noted_as_kubectl_writes_it() {
         for (before, after) in [("", ""), ("{}", "{\"a\":\"\\u0026\"}\n")] {
             let mut object = json!({"metadata": {"annotations": {LAST_APPLIED: before}}});
-            note_last_applied(&mut object, &json!({"a": "&"}));
+            update_last_applied(&mut object, &json!({"a": "&"}));
             assert_eq!(meta::annotation(&object, LAST_APPLIED), Some(after));
         }
     }
 
     #[test]
     fn managers_by_their_agents() {
-        let check = |header: &str, expected: &str| assert_eq!(agent(header), expected, "{header}");
+        let check = |header: &str, expected: &str| assert_eq!(user_agent_prefix(header), expected, "{header}");
         check("kubectl/v1.36.0 (linux/amd64) kubernetes/abc", "kubectl");
         check("kubelet", "kubelet");
         check("", UNKNOWN);
@@ -396,15 +404,15 @@ mod tests {
     }
 
     #[test]
-    fn only_times_that_tell_something_change() {
+    fn manager_times_change_only_with_the_object() {
         let owners = |time: &str| json!({"metadata": {"managedFields": [{"manager": "a", "time": time}]}, "data": 1});
         let mut new = owners("2");
-        settle_times(&owners("1"), &mut new);
+        restore_times_if_unchanged(&owners("1"), &mut new);
         assert_eq!(new, owners("1"));
         let mut changed = owners("2");
         changed["data"] = 2.into();
         let before = changed.clone();
-        settle_times(&owners("1"), &mut changed);
+        restore_times_if_unchanged(&owners("1"), &mut changed);
         assert_eq!(changed, before);
     }
 

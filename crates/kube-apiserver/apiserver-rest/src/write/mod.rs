@@ -21,7 +21,7 @@ use apiserver_admission::dynamic::registration;
 use apiserver_model::blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::metrics::validation::PanicGuard;
-use apiserver_model::validation::{self, refuse};
+use apiserver_model::validation::{self, require_valid};
 use apiserver_request::request::Writer;
 use apiserver_storage::conversion;
 use apiserver_storage::keyed_mutex::KeyedMutex;
@@ -39,7 +39,7 @@ async fn unchanged_once_stored(
     new: &Value,
     old: &Value,
 ) -> Result<Option<Value>, ApiError> {
-    if kind.custom.is_none() || kind.kept.is_none() || !spec_changed(kind, new, old) {
+    if kind.custom.is_none() || kind.stored_as.is_none() || !spec_changed(kind, new, old) {
         return Ok(None);
     }
     let Some(stored) = objects.in_stored_version(kind, new).await? else { return Ok(None) };
@@ -134,7 +134,7 @@ fn finish_validation(
         errors.extend(faults);
         warnings.extend(more);
     }
-    refuse(kind, new, &errors).map(|()| warnings)
+    require_valid(kind, new, &errors).map(|()| warnings)
 }
 
 fn known_finalizers(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {

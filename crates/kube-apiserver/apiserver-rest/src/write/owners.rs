@@ -3,7 +3,8 @@
 use apiserver_request::request::Writer;
 use registry::{Changed, Draft};
 
-/// Removes the duplicates that the client sent. Upstream checks a patch only after admission, and words it so.
+/// Removes the duplicates that the client sent. For a patch, the warning mentions admission, because upstream checks a
+/// patch only afterwards.
 pub(super) fn dedup_before_admission(new: &mut Draft, writer: &Writer<'_>) {
     if writer.request.is_some_and(|request| request.info.verb == "patch") {
         dedup_after_admission(new, writer);

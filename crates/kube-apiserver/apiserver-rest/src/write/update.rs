@@ -4,7 +4,7 @@ use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::info::RequestInfo;
-use apiserver_model::object::{self, names_version};
+use apiserver_model::object::{self, has_version};
 use apiserver_model::validation;
 use apiserver_request::request::{Writer, conversions};
 use apiserver_storage::conversion;
@@ -26,7 +26,7 @@ pub enum Rules {
     Main,
     /// As an update of the status.
     Status,
-    /// The subresource has checked all it needs to.
+    /// Not at all, because the subresource's handler has validated it.
     Trusted,
 }
 
@@ -40,7 +40,7 @@ pub struct Target<'a> {
     pub rules: Rules,
     /// Whether the request specifies a resourceVersion. Such a write does not wait for the lock of the object.
     pub conditional: bool,
-    pub owns: Ownership,
+    pub ownership: Ownership,
 }
 
 impl<'a> Target<'a> {
@@ -53,7 +53,7 @@ impl<'a> Target<'a> {
             subresource: "",
             rules: Rules::Main,
             conditional: false,
-            owns: Ownership::Changes,
+            ownership: Ownership::Changes,
         }
     }
 
@@ -64,7 +64,7 @@ impl<'a> Target<'a> {
 
     /// A change that the handler of a subresource has checked, and that leaves `managedFields` as they are.
     pub fn trusted(kind: &'a Kind, namespace: &'a str, name: &'a str, subresource: &'a str) -> Self {
-        Self { subresource, rules: Rules::Trusted, owns: Ownership::Settled, ..Self::new(kind, namespace, name) }
+        Self { subresource, rules: Rules::Trusted, ownership: Ownership::Tracked, ..Self::new(kind, namespace, name) }
     }
     fn write(&self, writer: &'a Writer<'a>, old: &'a Current) -> Write<'a> {
         Write { kind: self.kind, writer, subresource: self.subresource, old: Some(&old.value), is_abridged: false }
@@ -77,7 +77,7 @@ pub enum Ownership {
     /// The writer becomes the manager of the fields that it changes.
     Changes,
     /// The mutation has already updated `managedFields`.
-    Settled,
+    Tracked,
 }
 
 pub type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
@@ -87,7 +87,7 @@ pub type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send 
 
 /// A subresource with rules of its own. Both take the old object, then the new one.
 #[derive(Clone, Copy)]
-pub struct Part<'a> {
+pub struct Subresource<'a> {
     /// Returns the old object with the parts of the new one that the subresource may change.
     pub fold: fn(&Value, &Value) -> Value,
     /// Validates the folded object, after mutating admission.
@@ -118,11 +118,12 @@ pub(crate) async fn update_drafted(
 ) -> Result<Bytes, ApiError> {
     let kind = target.kind;
     let (stored, in_request_version) = match kind.validated_as() {
-        Some(kept) => (Target { kind: kept, owns: Ownership::Settled, ..*target }, Some(target)),
+        Some(stored_as) => (Target { kind: stored_as, ownership: Ownership::Tracked, ..*target }, Some(target)),
         None => (*target, None),
     };
     let updated =
-        carry_through(deps, writer, &stored, abridged, &Change { mutate, in_request_version, part: None }).await?;
+        update_with_retries(deps, writer, &stored, abridged, &Change { mutate, in_request_version, part: None })
+            .await?;
     conversion::bytes(deps.objects.converters(), kind, &updated).await
 }
 
@@ -134,38 +135,44 @@ pub async fn update(
     mutate: Mutation<'_>,
 ) -> Result<Bytes, ApiError> {
     let change = Change { mutate: &|old| mutate(old).map(Draft::from), in_request_version: None, part: None };
-    carry_through(&WriteDeps::of(api, target.kind), writer, target, None, &change).await
+    update_with_retries(&WriteDeps::of(api, target.kind), writer, target, None, &change).await
 }
 
 /// Like [`update`], for a subresource whose rules also apply to the changes made by admission.
-pub async fn update_part(
+pub async fn update_subresource(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
     target: &Target<'_>,
-    part: Part<'_>,
+    part: Subresource<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Bytes, ApiError> {
     let change = Change { mutate: &|old| mutate(old).map(Draft::from), in_request_version: None, part: Some(part) };
-    carry_through(&WriteDeps::of(api, target.kind), writer, target, None, &change).await
+    update_with_retries(&WriteDeps::of(api, target.kind), writer, target, None, &change).await
 }
 
 /// A mutation. `in_request_version` is its target in the version of the request, if that is not the storage version.
 struct Change<'a> {
     mutate: DraftMutation<'a>,
     in_request_version: Option<&'a Target<'a>>,
-    part: Option<Part<'a>>,
+    part: Option<Subresource<'a>>,
 }
 
 impl Change<'_> {
     /// Returns the new object in its storage version.
-    async fn of(&self, deps: &WriteDeps<'_>, writer: &Writer<'_>, kept: &Kind, old: &Value) -> Result<Draft, ApiError> {
+    async fn of(
+        &self,
+        deps: &WriteDeps<'_>,
+        writer: &Writer<'_>,
+        stored_as: &Kind,
+        old: &Value,
+    ) -> Result<Draft, ApiError> {
         let Some(target) = self.in_request_version else {
-            return conversions::with_all(deps.objects.converters(), writer, || (self.mutate)(old)).await?;
+            return conversions::resolve(deps.objects.converters(), writer, || (self.mutate)(old)).await?;
         };
         let kind = target.kind;
         let old = conversion::served(deps.objects.converters(), kind, old.clone()).await?;
         let mut new = (self.mutate)(&old)?;
-        if target.owns == Ownership::Changes {
+        if target.ownership == Ownership::Changes {
             let tree = new.edit(Changed::Metadata);
             managed_fields::updated(deps.objects.converters(), kind, writer, target.subresource, &old, tree).await;
         }
@@ -176,11 +183,11 @@ impl Change<'_> {
         super::validate_draft(kind, &mut new, Some(&old), &ctx)?;
         let mut new = new.into_tree();
         new["metadata"] = sent;
-        super::defaulted(kept, conversion::to_storage(deps.objects.converters(), kind, new).await?)
+        super::defaulted(stored_as, conversion::to_storage(deps.objects.converters(), kind, new).await?)
     }
 }
 
-async fn carry_through(
+async fn update_with_retries(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
@@ -193,7 +200,7 @@ async fn carry_through(
     let mut lock = if target.conditional { None } else { Some(deps.locks.begin(&key).await) };
     let mut current = match &mut abridged {
         Some(abridged) => Some(abridged.take_current()),
-        None => deps.objects.first(kind, namespace, name, writer.dry_run).await?,
+        None => deps.objects.initial(kind, namespace, name, writer.dry_run).await?,
     };
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
@@ -225,7 +232,7 @@ async fn write_path(
 ) -> Result<Swapped, ApiError> {
     let Target { kind, subresource, rules, .. } = *target;
     let is_abridged = abridged.is_some();
-    let mut new = requested(deps, writer, target, old, change).await?;
+    let mut new = apply_change(deps, writer, target, old, change).await?;
     let version = meta::resource_version(&new).to_owned();
     // If the client is ahead of the cache, admission must not see the outdated object.
     if !old.live && version.parse().is_ok_and(|version: u64| version > old.revision) {
@@ -236,7 +243,7 @@ async fn write_path(
     // which a webhook could still supply.
     deps.admission.mutate(Write { is_abridged, ..target.write(writer, old) }, &mut new).await?;
     // A webhook can change the resourceVersion, but dropping it does not make the update unconditional.
-    if !names_version(&new) && !version.is_empty() {
+    if !has_version(&new) && !version.is_empty() {
         meta::set_text(new.edit(Changed::Metadata), "resourceVersion", &version);
     }
     check_preconditions(kind, &new, old)?;
@@ -253,12 +260,12 @@ async fn write_path(
         charge_and_store(deps, writer, target, old, abridged, new.edit(Changed::Anything)).await
     }
     .await;
-    deps.settle(allocated, &new, written.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
+    deps.finish(allocated, &new, written.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
     written
 }
 
 /// Applies the change to the stored object, checks its UID and updates `managedFields`.
-async fn requested(
+async fn apply_change(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
@@ -269,7 +276,7 @@ async fn requested(
     let mut new = change.of(deps, writer, kind, &old.value).await?;
     check_uid(kind, &new, meta::uid(&old.value))?;
     super::owners::dedup_before_admission(&mut new, writer);
-    if target.owns == Ownership::Changes {
+    if target.ownership == Ownership::Changes {
         let tree = new.edit(Changed::Nothing);
         managed_fields::updated(deps.objects.converters(), kind, writer, target.subresource, &old.value, tree).await;
     }
@@ -306,7 +313,7 @@ async fn prepare(
     apply_strategy(target, new, &old.value, ctx)?;
     deps.drop_gated(target.write(writer, old), new);
     // Unlike upstream, a change that the storage version cannot hold leaves `generation` unchanged.
-    if target.owns == Ownership::Settled
+    if target.ownership == Ownership::Tracked
         && let Some(same) = Box::pin(super::unchanged_once_stored(&deps.objects, kind, new, &old.value)).await?
     {
         *new = same.into();
@@ -353,7 +360,7 @@ async fn charge_and_store(
 ) -> Result<Swapped, ApiError> {
     let kind = target.kind;
     let charge = deps.admission.charge(target.write(writer, old), new).await?;
-    managed_fields::settle_times(&old.value, new);
+    managed_fields::restore_times_if_unchanged(&old.value, new);
     let done = match abridged {
         Some(abridged) => finish_abridged(deps, kind, old, abridged, new).await,
         None => finish(deps, writer, kind, old, new).await,
@@ -384,7 +391,7 @@ async fn finish(
     old: &mut Current,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
-    if is_finally_deleted(kind, old, new) {
+    if removes_last_finalizer(kind, old, new) {
         let done = deps.objects.delete_if_unchanged(kind, new, old.revision, writer.dry_run).await?;
         if matches!(done, Swapped::Done(_)) {
             deps.release(kind, new, writer.dry_run).await;
@@ -397,7 +404,7 @@ async fn finish(
     }
     let encoded = deps.objects.encode(kind, new).await?;
     // A storage version default that this version cannot hold is added by every read, and is never stored.
-    if is_same && kind.kept.is_some() && deps.objects.is_stored(&encoded, old.revision).await? {
+    if is_same && kind.stored_as.is_some() && deps.objects.is_stored(&encoded, old.revision).await? {
         return Ok(Swapped::Done(object::served(&old.value)));
     }
     let encoded = if managed_fields::is_apply(writer) { encoded.require_managed_fields()? } else { encoded };
@@ -415,7 +422,7 @@ async fn finish_abridged(
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     let retry = || Swapped::Conflict(Some(abridged.whole()));
-    if is_finally_deleted(kind, old, new) {
+    if removes_last_finalizer(kind, old, new) {
         return Ok(retry());
     }
     if !old.is_outdated && object::is_same(new, &old.value) {
@@ -430,7 +437,7 @@ async fn finish_abridged(
     deps.objects.write(kind, &encoded, old.revision.into(), false).await
 }
 
-fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {
+fn removes_last_finalizer(kind: &Kind, old: &Current, new: &Value) -> bool {
     let namespace_kept = kind.is("", "namespaces")
         && new.pointer("/spec/finalizers").and_then(Value::as_array).is_some_and(|f| !f.is_empty());
     let grace = new["metadata"].get("deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
@@ -468,7 +475,7 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), Ap
 
 /// Restores the metadata that an update cannot change. An absent field means unchanged.
 fn keep_metadata(new: &mut Draft, old: &Value) {
-    const KEPT: [&str; 6] = [
+    const IMMUTABLE_FIELDS: [&str; 6] = [
         "resourceVersion",
         "uid",
         "deletionTimestamp",
@@ -478,7 +485,7 @@ fn keep_metadata(new: &mut Draft, old: &Value) {
     ];
     let (before, sent) = (&old["metadata"], &new["metadata"]);
     let is_kept = |field: &str| sent.get(field) == before.get(field).filter(|value| !value.is_null());
-    if KEPT.into_iter().all(is_kept) && sent.get("selfLink").is_none() {
+    if IMMUTABLE_FIELDS.into_iter().all(is_kept) && sent.get("selfLink").is_none() {
         return;
     }
     let revision = meta::resource_version(old).to_owned();

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::custom_resources::CustomCaches;
 use super::dedicated_feed::DedicatedFeed;
-use super::feed::{Feed, MAX_WAITERS, Phase, RevisionRequest, answer_revisions};
+use super::feed::{Feed, MAX_WAITERS, Phase, RevisionRequest, serve_revision_requests};
 use super::namespace_fence::NamespaceFence;
 use super::resource_store::{Backend, CacheSource, Class, ResourceStore};
 use super::{Cache, Observer};
@@ -22,7 +22,7 @@ use crate::store::memory::MemoryStore;
 
 /// Caches that are stalled for this long are no longer trusted. It allows for the relist of a large kind, which takes
 /// seconds.
-const LONGEST_STALL: Duration = Duration::from_secs(15);
+const MAX_STALL: Duration = Duration::from_secs(15);
 
 pub struct Caches {
     by_path: HashMap<String, Arc<Cache>>,
@@ -49,7 +49,7 @@ impl Caches {
         let mut readers = Vec::new();
         let mut revisions_of = |store: &Store| {
             let (ask, asked) = mpsc::channel(MAX_WAITERS);
-            readers.push(answer_revisions(store.clone(), asked));
+            readers.push(serve_revision_requests(store.clone(), asked));
             ask
         };
         let mut caches = Self::empty(kinds, Backend::Etcd(Arc::new(main.clone())), revisions_of(&main));
@@ -138,15 +138,15 @@ impl Caches {
         self.custom_caches.get(storage_path)
     }
 
-    /// Replaces the set of cached custom resources. The caches of unchanged kinds are kept. `with` runs atomically with
+    /// Replaces the set of cached custom resources. The caches of unchanged kinds are kept. `on_replace` runs atomically with
     /// the replacement.
     pub async fn serve(
         &self,
         kinds: Vec<Arc<Kind>>,
         store: &Store,
-        with: impl FnOnce() + Send + 'static,
+        on_replace: impl FnOnce() + Send + 'static,
     ) -> Result<(), ApiError> {
-        self.custom_caches.ask(kinds, store, Box::new(with)).await
+        self.custom_caches.request_replacement(kinds, store, Box::new(on_replace)).await
     }
 
     pub fn all(&self) -> impl Iterator<Item = Arc<Cache>> {
@@ -194,11 +194,11 @@ impl Caches {
     }
 
     /// Fails if the caches cannot follow the store, because a revoked permission would then still apply here.
-    pub fn check_following(&self) -> Result<(), &'static str> {
+    pub fn check_not_stalled(&self) -> Result<(), &'static str> {
         if self.is_blocked.load(Ordering::Acquire) {
             return Err("an object in etcd cannot be read; see the API server log for its key");
         }
-        let is_silent = self.core.stalled_since().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
+        let is_silent = self.core.stalled_since().is_some_and(|since| since.elapsed() >= MAX_STALL);
         if is_silent { Err("the etcd watch is stalled") } else { Ok(()) }
     }
 
@@ -209,7 +209,7 @@ impl Caches {
 
     /// Waits until a cache has this server's own writes to its resource, so that clients can read their writes. Returns
     /// at once if none is pending.
-    pub async fn own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
+    pub async fn wait_for_own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
         let dedicated = self.dedicated(cache);
         if dedicated.is_some() {
             self.resource(&cache.kind).ready().await?;
@@ -273,15 +273,15 @@ mod tests {
     use crate::store;
 
     #[tokio::test]
-    async fn a_pod_decides_on_rights_when_it_goes_and_a_secret_whenever_it_changes() {
+    async fn pod_deletions_and_all_secret_writes_count_as_revocations() {
         let catalog = Catalog::builtin();
         let caches = caches_of(catalog.stored().collect()).await;
         assert!(REVOKING_RESOURCES.iter().chain(&REVOKING_ON_DELETE).all(|path| caches.get(path).is_some()));
         let [pods, secrets] = ["pods", "secrets"].map(|plural| catalog.find("", "v1", plural).expect("built in"));
-        caches.resource(secrets).note_write(1, false);
-        caches.resource(pods).note_write(2, false);
+        caches.resource(secrets).record_write(1, false);
+        caches.resource(pods).record_write(2, false);
         assert_eq!(caches.last_revocation(), 1);
-        caches.resource(pods).note_write(3, true);
+        caches.resource(pods).record_write(3, true);
         assert_eq!(caches.last_revocation(), 3);
     }
 
@@ -308,21 +308,21 @@ mod tests {
         caches.advance(100);
         assert!(caches.is_loaded());
         assert_eq!(events.ready().await.expect_err("an empty list would be wrong").code(), 429);
-        assert_eq!(caches.own_writes(cache).await.expect_err("also for admission").code(), 429);
+        assert_eq!(caches.wait_for_own_writes(cache).await.expect_err("also for admission").code(), 429);
 
         events.feed().restart_at(4, 0);
-        caches.resource(kind).note_write(5, false);
-        assert_eq!(caches.own_writes(cache).await.expect_err("the write has not arrived").code(), 504);
+        caches.resource(kind).record_write(5, false);
+        assert_eq!(caches.wait_for_own_writes(cache).await.expect_err("the write has not arrived").code(), 504);
         assert_eq!((caches.core.stalled_since(), caches.last_written()), (None, 0));
         events.feed().advance(5);
-        caches.own_writes(cache).await.expect("the write has arrived");
+        caches.wait_for_own_writes(cache).await.expect("the write has arrived");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn caches_that_stand_still_behind_the_store_are_given_up_until_they_move() {
+    async fn stalled_caches_are_distrusted_until_they_advance() {
         let caches = caches_of(Vec::new()).await;
         let is_given_up =
-            async || tokio::time::timeout(LONGEST_STALL, caches.core.stay_stalled(FRESH_TIMEOUT)).await.is_ok();
+            async || tokio::time::timeout(MAX_STALL, caches.core.wait_for_stall(FRESH_TIMEOUT)).await.is_ok();
         caches.advance(4);
         caches.core.wait_for(9).await.expect_err("a client may name any revision");
         let slowly = async { caches.advance(5) };
@@ -331,15 +331,15 @@ mod tests {
 
         caches.reach(9).await.expect_err("in vain");
         assert!(caches.reach_soon(9).now_or_never().is_some_and(|reached| reached.is_err()));
-        assert!(is_given_up().await && caches.check_following().is_ok());
-        tokio::time::advance(LONGEST_STALL).await;
-        assert!(caches.check_following().is_err());
+        assert!(is_given_up().await && caches.check_not_stalled().is_ok());
+        tokio::time::advance(MAX_STALL).await;
+        assert!(caches.check_not_stalled().is_err());
         caches.advance(6);
-        assert!(caches.check_following().is_ok() && !is_given_up().await);
+        assert!(caches.check_not_stalled().is_ok() && !is_given_up().await);
 
         caches.reach(9).await.expect_err("in vain");
         caches.clear_stall();
-        assert!(!is_given_up().await && caches.check_following().is_ok());
+        assert!(!is_given_up().await && caches.check_not_stalled().is_ok());
     }
 
     #[tokio::test]
@@ -350,10 +350,10 @@ mod tests {
         let caches = caches_of(kinds.into()).await;
         let cache = |kind: &Kind| caches.get(&kind.storage_path).expect("a cache").clone();
         caches.advance(4);
-        caches.resource(&namespaces).note_write(5, false);
-        caches.own_writes(&cache(&pods)).await.expect("no pod was written");
+        caches.resource(&namespaces).record_write(5, false);
+        caches.wait_for_own_writes(&cache(&pods)).await.expect("no pod was written");
         let namespaces = cache(&namespaces);
-        let mut waiting = std::pin::pin!(caches.own_writes(&namespaces));
+        let mut waiting = std::pin::pin!(caches.wait_for_own_writes(&namespaces));
         assert!(futures::poll!(waiting.as_mut()).is_pending());
         caches.advance(5);
         waiting.await.expect("the write has arrived");

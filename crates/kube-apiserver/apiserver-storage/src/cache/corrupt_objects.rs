@@ -31,7 +31,7 @@ impl From<Vec<Arc<Entry>>> for Contents {
 
 impl Contents {
     /// Creates an empty page of a resource with `total` objects.
-    pub(super) fn part_of(total: usize) -> Self {
+    pub(super) fn page_of(total: usize) -> Self {
         Self { total, ..Self::default() }
     }
 
@@ -58,7 +58,7 @@ impl Contents {
 
 impl State {
     /// Makes watchers relist, because no event can report that an object has become unreadable or readable.
-    pub(super) fn forget_history(&mut self, revision: u64) {
+    pub(super) fn clear_history(&mut self, revision: u64) {
         (self.ring, self.revision) = (Ring::starting_at(revision), revision);
         self.epoch += 1;
     }
@@ -69,7 +69,7 @@ impl Cache {
     pub(super) fn expire_watches(&self) {
         let mut state = self.state.write();
         let revision = state.revision;
-        state.forget_history(revision);
+        state.clear_history(revision);
         drop(state);
         self.notifier.lock().wake_all();
     }
@@ -84,7 +84,7 @@ impl Cache {
     }
 
     /// Returns the result of `read`, or an error if `concerns` accepts the key of an unreadable object.
-    pub fn intact<T>(&self, concerns: impl Fn(&str) -> bool, read: impl Fn() -> T) -> Result<T, ApiError> {
+    pub fn read_checked<T>(&self, concerns: impl Fn(&str) -> bool, read: impl Fn() -> T) -> Result<T, ApiError> {
         loop {
             let state = self.state.read();
             if let Some(key) = state.corrupt.iter().find(|key| concerns(key)) {
@@ -101,12 +101,12 @@ impl Cache {
 
     /// Like [`Cache::get`], but fails if the object is unreadable instead of reporting it as absent.
     pub fn find(&self, key: &str) -> Result<Option<Arc<Entry>>, ApiError> {
-        self.intact(|corrupt_key| corrupt_key == key, || self.get(key))
+        self.read_checked(|corrupt_key| corrupt_key == key, || self.get(key))
     }
 
     /// Like [`Cache::in_namespace`], but fails if an object is unreadable. For callers that would allow more without
     /// it.
     pub fn in_namespace_checked(&self, namespace: &str) -> Result<Vec<Arc<Entry>>, ApiError> {
-        self.intact(|key| Selection::within(namespace).may_select(key), || self.in_namespace(namespace))
+        self.read_checked(|key| Selection::within(namespace).may_select(key), || self.in_namespace(namespace))
     }
 }

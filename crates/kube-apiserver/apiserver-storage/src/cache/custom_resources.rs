@@ -22,14 +22,14 @@ use crate::store::{Error, Store};
 pub struct CustomCaches {
     by_path: ArcSwap<HashMap<String, Arc<Cache>>>,
     /// The latest request, which also answers the waiters of earlier ones.
-    asked: Mutex<Option<Wanted>>,
+    pending: Mutex<Option<Replacement>>,
     changed: Notify,
 }
 
-pub(super) struct Wanted {
+pub(super) struct Replacement {
     /// Each kind, with its preloaded cache if it has one.
     kinds: Vec<(Arc<Kind>, Option<Arc<Cache>>)>,
-    with: Box<dyn FnOnce() + Send>,
+    on_replace: Box<dyn FnOnce() + Send>,
     waiting: Vec<oneshot::Sender<()>>,
 }
 
@@ -42,44 +42,44 @@ impl CustomCaches {
         self.by_path.load().values().cloned().collect()
     }
 
-    pub async fn ask(
+    pub async fn request_replacement(
         &self,
-        asked: Vec<Arc<Kind>>,
+        pending: Vec<Arc<Kind>>,
         store: &Store,
-        with: Box<dyn FnOnce() + Send>,
+        on_replace: Box<dyn FnOnce() + Send>,
     ) -> Result<(), ApiError> {
-        let mut kinds = Vec::with_capacity(asked.len());
-        for kind in asked {
+        let mut kinds = Vec::with_capacity(pending.len());
+        for kind in pending {
             let has_changed = self.get(&kind.storage_path).is_some_and(|cache| !Arc::ptr_eq(&cache.kind, &kind));
             let read = if has_changed { Some(load(&kind, &Loader::new(store)).await?) } else { None };
             kinds.push((kind, read));
         }
         let (done, settled) = oneshot::channel();
         {
-            let mut asked = self.asked.lock();
-            let mut waiting = asked.take().map(|wanted| wanted.waiting).unwrap_or_default();
+            let mut pending = self.pending.lock();
+            let mut waiting = pending.take().map(|replacement| replacement.waiting).unwrap_or_default();
             waiting.push(done);
-            *asked = Some(Wanted { kinds, with, waiting });
+            *pending = Some(Replacement { kinds, on_replace, waiting });
         }
         self.changed.notify_one();
         settled.await.map_err(|_| ApiError::service_unavailable("the server is shutting down"))
     }
 
-    pub async fn wanted(&self) -> Wanted {
+    pub async fn next_replacement(&self) -> Replacement {
         loop {
-            if let Some(wanted) = self.asked.lock().take() {
-                return wanted;
+            if let Some(replacement) = self.pending.lock().take() {
+                return replacement;
             }
             self.changed.notified().await;
         }
     }
 
     /// Lists the kinds that are not cached yet. After an error, the request stays pending.
-    pub async fn settle(&self, wanted: Wanted, store: &Store) -> Result<(), Error> {
+    pub async fn replace(&self, replacement: Replacement, store: &Store) -> Result<(), Error> {
         let before = self.by_path.load_full();
         let (loader, mut after, mut loads) =
-            (Loader::new(store), HashMap::with_capacity(wanted.kinds.len()), Vec::new());
-        for (kind, read) in &wanted.kinds {
+            (Loader::new(store), HashMap::with_capacity(replacement.kinds.len()), Vec::new());
+        for (kind, read) in &replacement.kinds {
             let old = before.get(&kind.storage_path);
             let same = old.filter(|cache| Arc::ptr_eq(&cache.kind, kind));
             match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.catch_up(old)))) {
@@ -91,7 +91,7 @@ impl CustomCaches {
         match loaded {
             Ok(caches) => after.extend(caches.into_iter().map(|cache| (cache.kind.storage_path.clone(), cache))),
             Err(error) => {
-                self.asked.lock().get_or_insert(wanted);
+                self.pending.lock().get_or_insert(replacement);
                 self.changed.notify_one();
                 return Err(error);
             }
@@ -99,9 +99,9 @@ impl CustomCaches {
         let gone = before.iter().filter(|(path, cache)| after.get(*path).is_none_or(|kept| !Arc::ptr_eq(cache, kept)));
         let gone: Vec<Arc<Cache>> = gone.map(|(_, cache)| cache.clone()).collect();
         self.by_path.store(Arc::new(after));
-        (wanted.with)();
+        (replacement.on_replace)();
         gone.iter().for_each(|cache| cache.retire());
-        for waiter in wanted.waiting {
+        for waiter in replacement.waiting {
             // The waiter may have been cancelled.
             let _ = waiter.send(());
         }

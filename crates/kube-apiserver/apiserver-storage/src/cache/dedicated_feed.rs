@@ -21,7 +21,7 @@ use crate::store::{Change, Changes, Error, Store, WatchEnd};
 
 /// How often a separate store's revision is awaited. That detects a stalled watch, and keeps an idle feed ahead of
 /// compaction.
-const FRESH_CHECK: Duration = Duration::from_secs(10);
+const FRESHNESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct DedicatedFeed {
     pub class: Class,
@@ -102,7 +102,7 @@ impl DedicatedFeed {
 
     async fn check_freshness(&self) -> Infallible {
         loop {
-            tokio::time::sleep(FRESH_CHECK).await;
+            tokio::time::sleep(FRESHNESS_CHECK_INTERVAL).await;
             if self.store.is_healthy() {
                 drop(self.feed.fresh().await);
             }
@@ -115,7 +115,8 @@ impl DedicatedFeed {
         loop {
             tokio::time::sleep(lease_users::PERIOD).await;
             // Leases stay available while the main store is not.
-            if let Ok(Ok(Some(_))) = tokio::time::timeout(lease_users::PERIOD, user.beat(main, &self.store)).await {
+            if let Ok(Ok(Some(_))) = tokio::time::timeout(lease_users::PERIOD, user.heartbeat(main, &self.store)).await
+            {
                 return;
             }
         }
@@ -139,12 +140,12 @@ impl DedicatedFeed {
         let (loader, fence, revision) = if self.class == Class::Leases {
             match lease_location::verify(main, (!self.feed.is_relayed()).then_some(&self.store)).await? {
                 Location::Verified { .. } if self.is_other_copy_in_use(main).await? => {
-                    self.refuse(lease_users::OTHER_COPY);
+                    self.mark_unavailable(lease_users::OTHER_COPY);
                     return Ok(());
                 }
                 Location::Verified { fence, revision } => (Loader::new(&self.store), fence, revision),
                 Location::Refused(reason) => {
-                    self.refuse(reason);
+                    self.mark_unavailable(reason);
                     return Ok(());
                 }
             }
@@ -157,7 +158,7 @@ impl DedicatedFeed {
         Ok(())
     }
 
-    fn refuse(&self, reason: &'static str) {
+    fn mark_unavailable(&self, reason: &'static str) {
         if self.feed.phase() != Phase::Refused(reason) {
             tracing::error!(reason, "cannot serve Leases");
             self.feed.set_phase(Phase::Refused(reason));
@@ -182,7 +183,7 @@ impl DedicatedFeed {
     ) -> Result<Infallible, WatchEnd> {
         let Self { feed, store, .. } = self;
         let mut watch = if feed.is_relayed() { None } else { Some(self.open_watch().await?) };
-        let mut stalled = pin!(feed.stay_stalled(idle_timeout.of_watch_from(feed.revision())));
+        let mut stalled = pin!(feed.wait_for_stall(idle_timeout.for_start_revision(feed.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
             tokio::select! {
@@ -226,7 +227,7 @@ impl DedicatedFeed {
             return Err(WatchEnd::Behind);
         }
         if !batch.is_empty() {
-            self.store.open_changes(&mut batch).await.map_err(|_| WatchEnd::Behind)?;
+            self.store.decode_changes(&mut batch).await.map_err(|_| WatchEnd::Behind)?;
             let relative = |change: Change| RawChange::new(change.key()[self.prefix.len()..].to_owned(), change);
             self.cache.apply_observed(batch.into_iter().map(relative).collect(), observer);
         }

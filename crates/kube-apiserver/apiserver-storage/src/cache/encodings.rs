@@ -13,7 +13,7 @@ pub const DEFAULT_BUDGET_MIB: u32 = 32;
 
 /// The budget and its use, in bytes. They are global because memory is limited per process.
 static BUDGET: AtomicUsize = AtomicUsize::new((DEFAULT_BUDGET_MIB as usize) << 20);
-static SPENT: AtomicUsize = AtomicUsize::new(0);
+static USED: AtomicUsize = AtomicUsize::new(0);
 
 pub fn set_budget_mib(mib: u32) {
     BUDGET.store((mib as usize) << 20, Ordering::Relaxed);
@@ -26,13 +26,13 @@ pub(super) struct Reservation(usize);
 impl Reservation {
     pub fn take(bytes: usize) -> Option<Self> {
         let more = |spent| Some(spent + bytes).filter(|all| *all <= BUDGET.load(Ordering::Relaxed));
-        SPENT.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Self(bytes))
+        USED.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Self(bytes))
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        SPENT.fetch_sub(self.0, Ordering::Relaxed);
+        USED.fetch_sub(self.0, Ordering::Relaxed);
     }
 }
 
@@ -81,7 +81,7 @@ impl<T> PerRow<T> {
         (of.as_ptr() == Arc::as_ptr(row)).then_some(form)
     }
 
-    pub fn offer(&self, row: &Arc<Resource>, form: T) {
+    pub fn set_if_empty(&self, row: &Arc<Resource>, form: T) {
         self.0.get_or_init(|| Box::new((Arc::downgrade(row), form)));
     }
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_are_kept_and_all_are_measured() {
+    fn messages_beyond_the_budget_keep_their_length() {
         // Other tests use some of the budget too.
         let large = || vec![7; BUDGET.load(Ordering::Relaxed) / 3 * 2];
         let never = || unreachable!("it was made before");
@@ -105,11 +105,11 @@ mod tests {
     }
 
     #[test]
-    fn a_form_is_of_one_row() {
+    fn a_cached_encoding_belongs_to_one_row() {
         let row = api::table::Table::builtin().rows()[0].clone();
         let (changed, form) = (Arc::new((*row).clone()), PerRow::default());
-        form.offer(&row, 1);
-        form.offer(&changed, 2);
+        form.set_if_empty(&row, 1);
+        form.set_if_empty(&changed, 2);
         assert_eq!((form.get(&row), form.get(&changed)), (Some(&1), None));
     }
 }

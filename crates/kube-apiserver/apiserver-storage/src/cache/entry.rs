@@ -38,12 +38,12 @@ pub struct Entry {
     pub body: Bytes,
     /// Whether the object differs from its stored form, because its CRD has changed since it was written.
     pub is_outdated: bool,
-    forms: Forms,
+    encodings: Encodings,
 }
 
 #[derive(Debug, Default)]
-struct Forms {
-    small: OnceLock<Arc<SmallForms>>,
+struct Encodings {
+    small: OnceLock<Arc<SmallEncodings>>,
     message: Message,
     partial_message: Message,
     yaml: Message,
@@ -52,7 +52,7 @@ struct Forms {
 
 /// The forms that are kept even while the body is compressed.
 #[derive(Debug, Default)]
-struct SmallForms {
+struct SmallEncodings {
     /// The position of the metadata in the body.
     metadata: OnceLock<Range<usize>>,
     line: PerRow<Line>,
@@ -68,9 +68,9 @@ impl Entry {
         revision: u64,
     ) -> Result<(Self, Bytes), serde_json::Error> {
         let parsed = if kind.custom.is_some() { serde_json::from_slice(stored)? } else { outline::read(stored)? };
-        let refreshed = kind.refreshed(&parsed);
-        let anew = refreshed.as_ref().map(object::encode);
-        let (frame, body) = object::frame(event_type, anew.as_deref().unwrap_or(stored), revision);
+        let refreshed = kind.apply_current_schema(&parsed);
+        let reencoded = refreshed.as_ref().map(object::encode);
+        let (frame, body) = object::frame(event_type, reencoded.as_deref().unwrap_or(stored), revision);
         let is_outdated = refreshed.is_some();
         Ok((Self { is_outdated, ..Self::new(kind, key, revision, body, &refreshed.unwrap_or(parsed)) }, frame))
     }
@@ -97,12 +97,12 @@ impl Entry {
             fields: kind.row.selectable.iter().map(|(_, field)| field.read(parsed).into_boxed_str()).collect(),
             body,
             is_outdated: false,
-            forms: Forms::default(),
+            encodings: Encodings::default(),
         }
     }
 
-    fn small_forms(&self) -> &Arc<SmallForms> {
-        self.forms.small.get_or_init(Arc::default)
+    fn small_encodings(&self) -> &Arc<SmallEncodings> {
+        self.encodings.small.get_or_init(Arc::default)
     }
 
     pub fn namespace(&self) -> &str {
@@ -118,7 +118,7 @@ impl Entry {
     }
 
     /// Returns whether the body contains `text`, so that callers can skip decoding objects that do not.
-    pub fn mentions(&self, text: &str) -> bool {
+    pub fn body_contains(&self, text: &str) -> bool {
         std::str::from_utf8(&self.body).is_ok_and(|body| body.contains(text))
     }
 
@@ -132,13 +132,13 @@ impl Entry {
             fields: self.fields.clone(),
             body,
             is_outdated: self.is_outdated,
-            forms: Forms::default(),
+            encodings: Encodings::default(),
         }
     }
 
     /// Returns the object in the API version of `row`, if that conversion is cached.
     pub fn converted(&self, row: &Arc<Resource>) -> Option<Arc<Self>> {
-        self.forms.converted.get(row).map(|(entry, _)| entry.clone())
+        self.encodings.converted.get(row).map(|(entry, _)| entry.clone())
     }
 
     /// Makes an entry from `value`, the object in the API version of `row`, whose selectable fields may differ.
@@ -146,7 +146,7 @@ impl Entry {
         let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
         let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
         if let Some(share) = Reservation::take(entry.body.len() + size_of::<Self>()) {
-            self.forms.converted.offer(row, (entry.clone(), share));
+            self.encodings.converted.set_if_empty(row, (entry.clone(), share));
         }
         entry
     }
@@ -161,43 +161,43 @@ impl Entry {
 
     /// Returns the object's cells in a Table response.
     pub fn line(&self, row: &Arc<Resource>) -> Cow<'_, Line> {
-        if let Some(line) = self.small_forms().line.get(row) {
+        if let Some(line) = self.small_encodings().line.get(row) {
             return Cow::Borrowed(line);
         }
         let line = row.line(&self.value());
         // The printer columns of a custom resource can repeat the whole object many times.
         if line.size() < self.body.len() {
-            self.small_forms().line.offer(row, line.clone());
+            self.small_encodings().line.set_if_empty(row, line.clone());
         }
         Cow::Owned(line)
     }
 
     /// The object as a protobuf message, of the kind that `node` models.
     pub fn message(&self, node: &Node) -> Bytes {
-        self.forms.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
+        self.encodings.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
     }
 
     pub fn message_length(&self, node: &Node) -> usize {
-        self.forms.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
+        self.encodings.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
     }
 
     /// The message of a `PartialObjectMetadata`.
     pub fn partial_message(&self) -> Bytes {
-        self.forms.partial_message.get(|| wire::partial(&self.metadata()))
+        self.encodings.partial_message.get(|| wire::partial_object_metadata(&self.metadata()))
     }
 
     pub fn partial_message_length(&self) -> usize {
-        self.forms.partial_message.length(|| wire::partial(&self.metadata()))
+        self.encodings.partial_message.length(|| wire::partial_object_metadata(&self.metadata()))
     }
 
     /// Returns the object as a YAML list item, encoded by `write`.
     pub fn yaml(&self, write: impl FnOnce(Value) -> Vec<u8>) -> Bytes {
-        self.forms.yaml.get(|| write(self.value()))
+        self.encodings.yaml.get(|| write(self.value()))
     }
 
     /// Returns the `metadata` part of the body.
     pub fn metadata(&self) -> Bytes {
-        self.body.slice(self.small_forms().metadata.get_or_init(|| object::metadata(&self.body)).clone())
+        self.body.slice(self.small_encodings().metadata.get_or_init(|| object::metadata(&self.body)).clone())
     }
 
     /// Decodes the object. The result is not cached.

@@ -83,7 +83,7 @@ impl Feed {
     }
 
     /// Waits until the feed is not loading, and returns its phase.
-    pub(super) async fn settled(&self) -> Phase {
+    pub(super) async fn wait_until_not_loading(&self) -> Phase {
         self.phase.subscribe().wait_for(|phase| *phase != Phase::Loading).await.map_or(Phase::Loading, |phase| *phase)
     }
 
@@ -119,7 +119,7 @@ impl Feed {
     }
 
     /// Records a stall if the feed is still at `before`, and that is less than `wanted`.
-    fn note_stall(&self, before: u64, wanted: u64) {
+    fn record_stall(&self, before: u64, wanted: u64) {
         // `advance` takes this lock after it has changed the revision.
         self.stalled.send_if_modified(|since| {
             let begins = since.is_none() && (1..wanted).contains(&before) && self.revision() == before;
@@ -129,7 +129,7 @@ impl Feed {
     }
 
     /// Returns once the feed has been stalled for `idle_timeout`.
-    pub(super) async fn stay_stalled(&self, idle_timeout: Duration) {
+    pub(super) async fn wait_for_stall(&self, idle_timeout: Duration) {
         let mut stalled = self.stalled.subscribe();
         loop {
             // The sender lives as long as this future.
@@ -169,8 +169,8 @@ impl Feed {
         }
         let watched = self.watch_owner().revision();
         self.wait_for(revision).await.inspect_err(|_| {
-            self.note_stall(before, revision);
-            self.watch_owner().note_stall(watched, revision);
+            self.record_stall(before, revision);
+            self.watch_owner().record_stall(watched, revision);
         })
     }
 
@@ -210,7 +210,7 @@ impl Feed {
 }
 
 /// Answers all requests that arrived before a read of the store began with that one read.
-pub(super) async fn answer_revisions(store: Store, mut requests: mpsc::Receiver<RevisionRequest>) {
+pub(super) async fn serve_revision_requests(store: Store, mut requests: mpsc::Receiver<RevisionRequest>) {
     let mut waiting = Vec::new();
     while requests.recv_many(&mut waiting, MAX_WAITERS).await > 0 {
         let answer = store.revision().await.map_err(Arc::new);

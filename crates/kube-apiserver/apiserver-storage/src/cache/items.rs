@@ -11,10 +11,10 @@ use super::slot::{self, Slot};
 /// Up to this many objects are unpacked at once, which saves encoders that make two passes a second unpacking.
 pub(super) const MAX_UNPACKED: usize = 500;
 /// Decoding more Events than this would delay the other requests of a runtime thread.
-pub(super) const DECODED_INLINE: usize = 100;
+pub(super) const MAX_DECODED_INLINE: usize = 100;
 
 /// The same limit for large Helm releases and CRDs.
-const LARGE_INLINE: usize = 10;
+const MAX_LARGE_INLINE: usize = 10;
 
 /// One version of a cached object, which stays compressed if it is.
 #[derive(Clone)]
@@ -85,9 +85,10 @@ impl Items {
 
     /// Unpacks all objects.
     pub fn into_vec(self) -> Vec<Arc<Entry>> {
-        let inline = |kind: &Kind| if slot::is_events(kind) { DECODED_INLINE } else { MAX_UNPACKED };
+        let inline = |kind: &Kind| if slot::is_events(kind) { MAX_DECODED_INLINE } else { MAX_UNPACKED };
         let large = || self.slots.as_slice().iter().filter(|slot| slot.is_large()).count();
-        let is_slow = self.packed_kind.as_ref().is_some_and(|kind| self.len() > inline(kind) || large() > LARGE_INLINE);
+        let is_slow =
+            self.packed_kind.as_ref().is_some_and(|kind| self.len() > inline(kind) || large() > MAX_LARGE_INLINE);
         if is_slow { blocking::run_blocking(|| self.collect()) } else { self.collect() }
     }
 

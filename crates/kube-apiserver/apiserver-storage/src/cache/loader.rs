@@ -17,7 +17,7 @@ const MAX_DECODERS: usize = 8;
 const MIN_PAGE: u64 = 1000;
 const MAX_PAGE: u64 = 10_000;
 /// etcd counts all remaining keys for every page, so a page is at least this fraction (1/N) of them.
-const PAGE_SHARE: u64 = 50;
+const PAGE_DIVISOR: u64 = 50;
 /// Objects that are decoded before other tasks get the thread.
 pub(super) const YIELD_INTERVAL: usize = 64;
 /// The pause between the pages of a low-priority load.
@@ -55,7 +55,7 @@ impl<'a> Loader<'a> {
         let mut total = 0;
         while let Some(start) = next {
             let page = self.store.page(&prefix, &start, revision, limit.cast_signed()).await?;
-            (revision, limit) = (page.revision, (page.count / PAGE_SHARE).clamp(MIN_PAGE, MAX_PAGE));
+            (revision, limit) = (page.revision, (page.count / PAGE_DIVISOR).clamp(MIN_PAGE, MAX_PAGE));
             total = total.max(page.count as usize);
             let Some(last) = page.items.last() else { break };
             next = page.more.then(|| format!("{}\0", last.key));
@@ -78,7 +78,7 @@ impl<'a> Loader<'a> {
 }
 
 async fn decode(kind: Arc<Kind>, prefix_length: usize, page: Vec<Stored>, total: usize) -> Contents {
-    let mut contents = Contents::part_of(total);
+    let mut contents = Contents::page_of(total);
     for (index, stored) in page.into_iter().enumerate() {
         if index % YIELD_INTERVAL == 0 {
             tokio::task::yield_now().await;

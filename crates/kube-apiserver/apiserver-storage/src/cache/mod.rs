@@ -1,4 +1,4 @@
-//! The watch cache: every object of one resource as shared bytes beside a small parsed index, and the recent events.
+//! The watch cache: the encoded objects of one resource, each with a few parsed fields, and its recent events.
 //!
 //! A LIST clones pointers under a read lock and streams the bytes afterwards; a WATCH is a cursor into the ring of
 //! events, so a watcher holds no buffer of its own and one that falls behind the ring is ended.
@@ -78,7 +78,7 @@ struct State {
     objects: BTreeSet<Slot>,
     packer: SlotPacker,
     /// The last key that the sweep has visited.
-    swept: String,
+    last_swept_key: String,
     by_node: ByNode,
     /// The keys of unreadable objects.
     corrupt: BTreeSet<String>,
@@ -207,9 +207,9 @@ impl Cache {
     }
 
     /// Evicts the large events that the ring keeps beyond its byte limit.
-    pub fn tighten(&self) {
+    pub fn enforce_byte_limit(&self) {
         let state = &mut *self.state.write();
-        state.ring.tighten(state.ring_scale(&self.kind));
+        state.ring.enforce_byte_limit(state.ring_scale(&self.kind));
     }
 
     /// Replaces the contents with a snapshot taken at `revision`. Open watches expire.
@@ -221,7 +221,7 @@ impl Cache {
         }
         (state.objects, state.corrupt) = (slots.into_iter().collect(), corrupt);
         state.loaded = revision;
-        state.forget_history(revision);
+        state.clear_history(revision);
         drop(state);
         self.notifier.lock().wake_all();
         self.changed.send_modify(|n| *n += 1);
@@ -328,7 +328,7 @@ impl State {
             return None;
         }
         if self.corrupt.remove(&change.key) {
-            self.forget_history(change.revision);
+            self.clear_history(change.revision);
         }
         let previous = self.objects.get(change.key.as_str()).cloned();
         let Some(value) = change.value else {
@@ -347,7 +347,7 @@ impl State {
                     self.remove(&change.key);
                 }
                 self.corrupt.insert(change.key);
-                self.forget_history(change.revision);
+                self.clear_history(change.revision);
                 return None;
             }
         };

@@ -12,7 +12,7 @@ use apiserver_model::catalog::Kind;
 use apiserver_model::object::EventType;
 use parking_lot::RwLockReadGuard;
 
-use super::items::{DECODED_INLINE, Items, MAX_UNPACKED};
+use super::items::{Items, MAX_DECODED_INLINE, MAX_UNPACKED};
 use super::ring::Record;
 use super::slot::{self, FieldFilter, Slot};
 use super::{Selection, State};
@@ -53,7 +53,7 @@ pub(super) fn read(
     let limit = if limit == 0 { usize::MAX } else { limit };
     // One more object shows whether another page follows.
     let wanted = limit.saturating_add(1);
-    let needs_decoding = !selection.is_plain() && (selection.is_long || slot::is_events(kind));
+    let needs_decoding = !selection.has_no_selectors() && (selection.is_long || slot::is_events(kind));
     let mut slots: Vec<Slot> = if needs_decoding {
         let filter = FieldFilter::new(selection);
         state.objects_at(selection, keys, revision).filter(|slot| filter.may_match(slot)).map(Cow::into_owned).collect()
@@ -63,10 +63,10 @@ pub(super) fn read(
         found.take(wanted).map(Cow::into_owned).collect()
     };
     let remaining =
-        (slots.len() > limit && selection.is_plain()).then(|| (state.count_at(keys, revision) - limit) as u64);
+        (slots.len() > limit && selection.has_no_selectors()).then(|| (state.count_at(keys, revision) - limit) as u64);
     drop(state);
     if needs_decoding {
-        let is_slow = selection.is_long || slots.len() > DECODED_INLINE;
+        let is_slow = selection.is_long || slots.len() > MAX_DECODED_INLINE;
         let work = || select(kind, &slots, selection, wanted);
         slots = if is_slow { blocking::run_blocking(work) } else { work() };
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
-const PATIENCE_MIN: Duration = Duration::from_secs(3);
-const PATIENCE_MAX: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(120);
 
 /// The idle timeout of a watch while the caches are stalled. etcd resends a backlog as one message to each new watch,
 /// so the timeout doubles when a watch restarts from the same revision.
@@ -16,10 +16,10 @@ pub(super) struct IdleTimeout {
 }
 
 impl IdleTimeout {
-    pub fn of_watch_from(&mut self, revision: u64) -> Duration {
+    pub fn for_start_revision(&mut self, revision: u64) -> Duration {
         let earlier =
             if std::mem::replace(&mut self.revision, revision) == revision { self.time } else { Duration::ZERO };
-        self.time = (earlier * 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        self.time = (earlier * 2).clamp(IDLE_TIMEOUT_MIN, IDLE_TIMEOUT_MAX);
         self.time
     }
 }
@@ -44,9 +44,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_that_got_nowhere_is_followed_by_a_more_patient_one() {
+    fn the_idle_timeout_grows_without_progress() {
         let mut idle_timeout = IdleTimeout::default();
-        let seconds = [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| idle_timeout.of_watch_from(revision).as_secs());
+        let seconds =
+            [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| idle_timeout.for_start_revision(revision).as_secs());
         assert_eq!(seconds, [3, 6, 12, 3, 6, 12, 24, 48, 96, 120, 120]);
     }
 }

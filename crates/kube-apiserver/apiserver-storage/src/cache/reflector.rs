@@ -102,7 +102,7 @@ impl Caches {
             Err(error) => return WatchEnd::Failed(error),
         };
         let prefix = format!("{}/", store.prefix());
-        let mut stalled = pin!(self.core.stay_stalled(idle_timeout.of_watch_from(self.revision())));
+        let mut stalled = pin!(self.core.wait_for_stall(idle_timeout.for_start_revision(self.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
             match self.step(store, &mut changes, &prefix, stalled.as_mut(), decryptable.as_mut()).await {
@@ -128,7 +128,7 @@ impl Caches {
                     let changes = batch.extract_if(.., |change| dedicated.owns(change.key())).collect();
                     dedicated.relay.send(changes, reached, &dedicated.feed);
                 }
-                store.open_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
+                store.decode_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
                 self.apply_all(prefix, batch);
                 self.advance(reached);
                 Ok(())
@@ -136,7 +136,7 @@ impl Caches {
             () = self.core.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
             _ = stalled => Err(WatchEnd::Silent),
             // No changes are applied while these are listed. Changes made meanwhile are applied afterwards.
-            wanted = self.custom_caches.wanted() => self.custom_caches.settle(wanted, store).await.map_err(WatchEnd::Failed),
+            wanted = self.custom_caches.next_replacement() => self.custom_caches.replace(wanted, store).await.map_err(WatchEnd::Failed),
             Some(key) = decryptable.next() => self.recover(store, prefix, &key).await.map_err(WatchEnd::Failed),
         }
     }

@@ -147,14 +147,14 @@ impl ResourceStore {
     /// Like [`Self::check_ready`], but first waits up to three seconds for a load to finish.
     pub async fn ready(&self) -> Result<(), ApiError> {
         if self.phase() == Phase::Loading && self.check_healthy().is_ok() {
-            let _ = Box::pin(tokio::time::timeout(FRESH_TIMEOUT, self.feed.settled())).await;
+            let _ = Box::pin(tokio::time::timeout(FRESH_TIMEOUT, self.feed.wait_until_not_loading())).await;
         }
         self.check_ready()
     }
 
     /// Waits until the cache has loaded. Fails if the configured store turns out not to hold the resource.
     pub async fn started(&self) -> Result<(), &'static str> {
-        if let Phase::Refused(reason) = self.feed.settled().await { Err(reason) } else { Ok(()) }
+        if let Phase::Refused(reason) = self.feed.wait_until_not_loading().await { Err(reason) } else { Ok(()) }
     }
 
     /// Returns the separate Events store. Requests do not wait for it while it is down, because they would use up the
@@ -222,7 +222,7 @@ impl ResourceStore {
     /// Returns whether the backend can still list the resource at a past revision.
     pub async fn has_revision(&self, revision: u64) -> Result<bool, ApiError> {
         match &self.backend {
-            // The Leases were in another store then.
+            // At that revision, the Leases were in another store.
             Backend::Etcd(_) if revision < self.feed.fence() => Ok(false),
             Backend::Etcd(store) => Ok(unless_compacted(store.check_revision(revision).await)?.is_some()),
             Backend::Memory(memory) => Ok(revision == memory.lock().revision()),
@@ -284,7 +284,7 @@ impl ResourceStore {
             () = store.wait_unhealthy(), if self.optional_store().is_some() => return Err(Error::Timeout.into()),
         };
         match &written {
-            Written::At(revision) => self.note_write(*revision, value.is_none()),
+            Written::At(revision) => self.record_write(*revision, value.is_none()),
             Written::Conflict(Some(current)) if current.revision != precondition.at => {}
             Written::Conflict(_) => check_fence(store, fence).await?,
         }
@@ -292,7 +292,7 @@ impl ResourceStore {
     }
 
     /// Records a write of this server, so that later requests wait for it.
-    pub(super) fn note_write(&self, revision: u64, is_deletion: bool) {
+    pub(super) fn record_write(&self, revision: u64, is_deletion: bool) {
         if let Some(cache) = self.cache() {
             cache.written.fetch_max(revision, Ordering::AcqRel);
         }
@@ -312,7 +312,8 @@ impl ResourceStore {
                 return Ok(Err(WatchLost { asked: revision, oldest: latest }));
             }
         }
-        // Watchers of a custom resource must relist after its CRD changes. Events may change stores unrecorded.
+        // Only some history is replayed. Watchers of a custom resource must relist after its CRD changes, and no marker
+        // records that Events have moved to another store.
         if let (Backend::Etcd(store), CacheSource::Builtin(cache)) = (&self.backend, &self.cache)
             && self.class != Class::Events
         {

@@ -20,7 +20,7 @@ const MAX_EVENTS: usize = 8192;
 const MAX_BYTES: usize = 8 << 20;
 /// The limits on events and bytes apply per this many objects. A larger resource takes longer to list, so its clients
 /// have more events to catch up with.
-const OBJECTS: usize = 16_384;
+const OBJECTS_PER_LIMIT: usize = 16_384;
 /// This many events are kept regardless of their size, so that watches can resume despite a few large objects.
 const MIN_EVENTS: usize = 100;
 /// The limit on the events of one read, not counting the last. A stalled watcher keeps them in memory.
@@ -28,11 +28,11 @@ const READ_BYTES: usize = 256 << 10;
 /// Smaller resources are cheap to relist, and keep no summary of evicted events.
 const MIN_OBJECTS_FOR_SUMMARY: usize = 1000;
 /// The newest events also stay uncompressed, until the next tick.
-const RECENT: usize = 256;
+const RECENT_EVENTS: usize = 256;
 /// The same for events of large objects.
-const RECENT_LARGE: usize = 32;
+const RECENT_LARGE_EVENTS: usize = 32;
 /// The first sequence number. Lower ones are for prepended events.
-const START: u64 = 1 << 32;
+const FIRST_SEQUENCE: u64 = 1 << 32;
 
 pub(super) struct Ring {
     events: VecDeque<Record>,
@@ -56,7 +56,7 @@ impl Default for Ring {
 
 /// Returns the limits on events and bytes for a resource with this many objects.
 fn limits(objects: usize) -> [usize; 2] {
-    [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS).max(1))
+    [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS_PER_LIMIT).max(1))
 }
 
 impl Ring {
@@ -65,7 +65,7 @@ impl Ring {
             events: VecDeque::new(),
             filters: VecDeque::new(),
             evicted: None,
-            first: START,
+            first: FIRST_SEQUENCE,
             floor: revision,
             bytes: 0,
             ticks: VecDeque::new(),
@@ -83,10 +83,10 @@ impl Ring {
     }
 
     fn append(&mut self, filter: Bloom, record: Record, objects: usize) {
-        if let Some(older) = self.events.iter_mut().nth_back(RECENT - 1) {
+        if let Some(older) = self.events.iter_mut().nth_back(RECENT_EVENTS - 1) {
             older.drop_uncompressed();
         }
-        if let Some(older) = self.events.iter_mut().nth_back(RECENT_LARGE - 1).filter(|older| older.is_large()) {
+        if let Some(older) = self.events.iter_mut().nth_back(RECENT_LARGE_EVENTS - 1).filter(|older| older.is_large()) {
             older.drop_uncompressed();
         }
         self.bytes += record.weight();
@@ -127,13 +127,13 @@ impl Ring {
     }
 
     /// Enforces the byte limit without keeping `MIN_EVENTS`. Used when memory is short.
-    pub fn tighten(&mut self, objects: usize) {
+    pub fn enforce_byte_limit(&mut self, objects: usize) {
         self.trim(objects, 0);
     }
 
-    fn trim(&mut self, objects: usize, least: usize) {
+    fn trim(&mut self, objects: usize, min_events: usize) {
         let [max_events, max_bytes] = limits(objects);
-        while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > least) {
+        while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > min_events) {
             self.evict(objects);
         }
     }
@@ -142,7 +142,7 @@ impl Ring {
     pub fn tick(&mut self, max_age: usize) {
         self.ticks.truncate(max_age);
         self.ticks.push_front(self.end());
-        self.events.iter_mut().rev().take(RECENT).for_each(Record::drop_uncompressed);
+        self.events.iter_mut().rev().take(RECENT_EVENTS).for_each(Record::drop_uncompressed);
     }
 
     /// Evicts events that are at least `age` whole ticks old, until at most `max_bytes` are left.
@@ -273,7 +273,7 @@ mod tests {
         for (key, revision, weight) in [("a/x", 11, 1), ("b/y", 12, MAX_BYTES), ("b/y", 13, 1), ("a/x", 14, 1)] {
             ring.push(event_of(key, revision, weight), 1);
         }
-        ring.tighten(MIN_OBJECTS_FOR_SUMMARY);
+        ring.enforce_byte_limit(MIN_OBJECTS_FOR_SUMMARY);
         assert_eq!((ring.known_since(), ring.floor()), (10, 12));
         assert_eq!((resume(&ring, "a", 11), resume(&ring, "c", 10)), (Some(vec![14]), Some(vec![])));
         for (namespace, revision) in [("a", 10), ("b", 11), ("", 11), ("c", 9)] {
@@ -287,7 +287,7 @@ mod tests {
         for (key, revision, weight) in [("a/x", 11, MAX_BYTES), ("a/y", 11, 1), ("a/x", 12, 1)] {
             ring.push(event_of(key, revision, weight), 1);
         }
-        ring.tighten(1);
+        ring.enforce_byte_limit(1);
         let cursor = ring.cursor_after(11, None);
         let older = [("a/x", 7), ("a/x", 11), ("a/y", 11)].map(|(key, revision)| event_of(key, revision, 1));
         assert!(ring.prepend(older.into(), 5, 1));
@@ -300,14 +300,17 @@ mod tests {
         let mut ring = Ring::default();
         (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10), 1));
         assert_eq!((ring.events.len(), ring.floor()), (MIN_EVENTS, 100));
-        assert_eq!(ring.read(START + 100, 50, None).map(|(events, _)| events.len()), Some(1));
-        ring.tighten(1);
+        assert_eq!(ring.read(FIRST_SEQUENCE + 100, 50, None).map(|(events, _)| events.len()), Some(1));
+        ring.enforce_byte_limit(1);
         assert_eq!((ring.events.len(), ring.floor()), (10, 190));
         let mut ring = Ring::default();
         (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0), 1));
-        assert_eq!((ring.events.len(), ring.floor(), ring.end()), (MAX_EVENTS, 5, START + MAX_EVENTS as u64 + 5));
-        assert!(ring.read(START + 4, 1, None).is_none());
-        ring.push(event(u64::MAX, 0), 2 * OBJECTS);
+        assert_eq!(
+            (ring.events.len(), ring.floor(), ring.end()),
+            (MAX_EVENTS, 5, FIRST_SEQUENCE + MAX_EVENTS as u64 + 5)
+        );
+        assert!(ring.read(FIRST_SEQUENCE + 4, 1, None).is_none());
+        ring.push(event(u64::MAX, 0), 2 * OBJECTS_PER_LIMIT);
         assert_eq!(ring.floor(), 5);
     }
 }

@@ -11,7 +11,7 @@ use super::entry::index::Index;
 use super::watch_notifier::Topic;
 
 /// The combined text length up to which selectors are considered cheap. Longer ones can be arbitrarily slow.
-const SHORT_BYTES: usize = 1024;
+const MAX_CHEAP_SELECTOR_BYTES: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Selection {
@@ -66,7 +66,7 @@ impl Selection {
     pub fn parse(row: &Resource, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").unwrap_or_default();
         let fields = query.get("fieldSelector").unwrap_or_default();
-        let is_long = labels.len() + fields.len() > SHORT_BYTES;
+        let is_long = labels.len() + fields.len() > MAX_CHEAP_SELECTOR_BYTES;
         let labels = Selector::parse(labels).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = FieldSelector::parse(fields).map_err(|e| ApiError::bad_request(e.to_string()))?;
         fields.check_for(row).map_err(|e| ApiError::bad_request(e.to_string()))?;
@@ -93,13 +93,13 @@ impl Selection {
 
     /// Returns the part of the selection that holds in every API version, which omits kind-specific fields.
     #[must_use]
-    pub fn of_any_version(&self) -> Self {
+    pub fn without_versioned_fields(&self) -> Self {
         let fields = self.fields.iter().filter(|field| !matches!(field.source, Source::Selectable(_)));
         Self { fields: fields.cloned().collect(), ..self.clone() }
     }
 
     /// Returns whether there are no label or field selectors.
-    pub fn is_plain(&self) -> bool {
+    pub fn has_no_selectors(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty()
     }
 

@@ -11,7 +11,7 @@ use super::State;
 use super::slot::{self, Slot};
 
 /// The number of objects visited per change. At most about one in this many is left uncompressed.
-const STEP: usize = 16;
+const OBJECTS_PER_CHANGE: usize = 16;
 
 impl State {
     pub(super) fn sweep(&mut self, kind: &Kind) {
@@ -19,14 +19,18 @@ impl State {
             return;
         }
         let (mut last, mut packed) = (None, Vec::new());
-        for slot in self.objects.range::<str, _>((Bound::Excluded(self.swept.as_str()), Bound::Unbounded)).take(STEP) {
+        for slot in self
+            .objects
+            .range::<str, _>((Bound::Excluded(self.last_swept_key.as_str()), Bound::Unbounded))
+            .take(OBJECTS_PER_CHANGE)
+        {
             match slot {
                 Slot::Decoded(entry) => packed.extend(self.packer.pack(kind, entry)),
                 Slot::Packed(entry) => entry.release(),
             }
             last = Some(slot);
         }
-        last.map_or("", Slot::key).clone_into(&mut self.swept);
+        last.map_or("", Slot::key).clone_into(&mut self.last_swept_key);
         packed.into_iter().for_each(|slot| self.put(slot));
     }
 }
@@ -62,7 +66,7 @@ mod tests {
     /// Loads 40 pods as a part of `total`, then moves one to another node and deletes one.
     fn loaded(total: usize) -> Cache {
         let cache = Cache::new(Catalog::builtin().find("", "v1", "pods").expect("built in").clone());
-        let mut contents = Contents::part_of(total);
+        let mut contents = Contents::page_of(total);
         for n in 0..40 {
             let stored = Stored { key: String::new(), value: pod(n), revision: 1, is_stale: false };
             contents.add(&cache.kind, &key(n), &stored);
@@ -113,14 +117,14 @@ mod tests {
         let create = |n: usize| cache.apply(vec![RawChange { key: key(n), revision: n as u64, value: Some(pod(n)) }]);
         (1..least).for_each(create);
         assert_eq!(count_packed(&cache), 0);
-        (least..least + 2 * least / STEP).for_each(create);
+        (least..least + 2 * least / OBJECTS_PER_CHANGE).for_each(create);
         assert!(count_packed(&cache) >= least);
         assert!(cache.all().iter().all(|it| it.body == object::with_revision(&pod(it.revision as usize), it.revision)));
     }
 
     #[test]
     fn a_long_list_is_unpacked_while_it_is_read() {
-        let (cache, mut contents) = (Arc::new(loaded(0)), Contents::part_of(usize::MAX));
+        let (cache, mut contents) = (Arc::new(loaded(0)), Contents::page_of(usize::MAX));
         let numbers = (0..1200).step_by(2);
         for n in numbers.clone() {
             let stored = Stored { key: String::new(), value: pod(n), revision: 3, is_stale: false };

@@ -55,13 +55,13 @@ fn watch(cache: &Arc<Cache>, start: Start, namespace: &str, fields: &str) -> Wat
 }
 
 /// The revisions that are ready.
-fn news(watcher: &mut Watcher) -> Result<Vec<u64>, WatchLost> {
+fn drain(watcher: &mut Watcher) -> Result<Vec<u64>, WatchLost> {
     let batch = watcher.next().now_or_never().transpose()?.flatten();
     Ok(batch.iter().flatten().map(|event| event.revision).collect())
 }
 
 #[test]
-fn pages_of_the_past_are_what_a_list_was_then() {
+fn past_pages_match_the_list_at_that_revision() {
     let cache = pods();
     let shown = |items: &[Arc<Entry>]| items.iter().map(|e| (e.key.clone(), e.revision)).collect::<Vec<_>>();
     let mut lists = Vec::new();
@@ -82,7 +82,7 @@ fn pages_of_the_past_are_what_a_list_was_then() {
             let page = cache.list_at(&selection, after.as_deref(), 2, revision).expect("the ring has it");
             items.extend(page.items);
             let left = (then.len() - items.len()) as u64;
-            assert_eq!(page.remaining, (left > 0 && selection.is_plain()).then_some(left));
+            assert_eq!(page.remaining, (left > 0 && selection.has_no_selectors()).then_some(left));
             after = page.next_after;
             if after.is_none() {
                 break;
@@ -102,13 +102,13 @@ fn a_page_stays_in_its_namespace_wherever_it_is_told_to_begin() {
 }
 
 #[test]
-fn a_watcher_is_woken_by_what_is_or_was_its_own() {
+fn a_watcher_wakes_for_objects_that_match_or_matched() {
     let cache = pods();
     let asked = [("", ""), ("a", ""), ("a", "metadata.name=p"), ("", "spec.nodeName=x"), ("", "spec.nodeName!=x")];
     let mut watchers = asked.map(|(namespace, fields)| watch(&cache, Start::Now, namespace, fields));
     let mut check = |key: &str, node: Option<&str>, expected: [usize; 5]| {
         write(&cache, key, node);
-        assert_eq!(watchers.each_mut().map(|w| news(w).expect("not lost").len()), expected, "{key} {node:?}");
+        assert_eq!(watchers.each_mut().map(|w| drain(w).expect("not lost").len()), expected, "{key} {node:?}");
     };
     check("b/q", Some("y"), [1, 0, 0, 0, 1]);
     check("a/q", Some("x"), [1, 1, 0, 1, 1]);
@@ -118,7 +118,7 @@ fn a_watcher_is_woken_by_what_is_or_was_its_own() {
 }
 
 #[test]
-fn only_who_has_missed_something_is_lost() {
+fn only_a_watcher_that_missed_events_is_lost() {
     let cache = pods();
     let [mut idle, mut slow] = ["a", "b"].map(|namespace| watch(&cache, Start::Now, namespace, ""));
     while cache.list_at(&Selection::default(), None, 1, 0).is_some() {
@@ -126,10 +126,10 @@ fn only_who_has_missed_something_is_lost() {
     }
     assert!(idle.is_drained() && !slow.is_drained());
     write(&cache, "a/p", Some("x"));
-    assert_eq!(news(&mut idle), Ok(vec![cache.revision()]));
-    assert!(news(&mut slow).is_err());
+    assert_eq!(drain(&mut idle), Ok(vec![cache.revision()]));
+    assert!(drain(&mut slow).is_err());
     cache.install(Vec::new(), cache.revision() + 1);
-    assert!(news(&mut idle).is_err());
+    assert!(drain(&mut idle).is_err());
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_watcher_that_is_ahead_of_the_cache_is_told_once_that_has_caught_up() {
     let cache = pods();
     let mut watcher = watch(&cache, Start::After(600), "", "");
     (0..601).for_each(|_| write(&cache, "a/p", Some("x")));
-    assert_eq!(news(&mut watcher), Ok(vec![601]));
+    assert_eq!(drain(&mut watcher), Ok(vec![601]));
     assert_eq!((watcher.seen, watch(&cache, Start::Now, "", "").seen), (601, 601));
 }
 
@@ -173,24 +173,24 @@ fn a_cache_that_was_read_beside_another_catches_up_with_it() {
 }
 
 #[test]
-fn watchers_list_again_when_a_hole_comes_or_goes() {
+fn watchers_relist_when_readability_changes() {
     let cache = pods();
     write(&cache, "a/p", Some("x"));
     let mut before = watch(&cache, Start::Now, "a", "");
     cache.apply(vec![RawChange { key: "a/p".to_owned(), revision: 2, value: Some(Vec::new()) }]);
     assert!(
-        news(&mut before).is_err()
+        drain(&mut before).is_err()
             && cache.in_namespace_checked("a").is_err()
             && cache.in_namespace_checked("ab").is_ok()
     );
     let mut meanwhile = watch(&cache, Start::After(2), "a", "");
     write(&cache, "a/p", Some("y"));
-    assert!(news(&mut meanwhile).is_err() && cache.in_namespace_checked("").is_ok_and(|all| all.len() == 1));
+    assert!(drain(&mut meanwhile).is_err() && cache.in_namespace_checked("").is_ok_and(|all| all.len() == 1));
     assert!(cache.list_at(&Selection::default(), None, 0, 2).is_none(), "it was not absent then");
 }
 
 #[test]
-fn a_retired_cache_vouches_for_no_revision() {
+fn a_retired_cache_is_never_drained() {
     let cache = pods();
     let watcher = watch(&cache, Start::Now, "", "");
     cache.retire();
@@ -216,7 +216,7 @@ fn many_terms_over_many_labels_select_page_by_page() {
 }
 
 #[test]
-fn who_waits_for_one_object_sleeps_through_the_others() {
+fn waiting_for_one_object_ignores_others() {
     let cache = pods();
     for node in [Some("made"), Some("moved"), None] {
         let mut waiting = Box::pin(cache.until_changed("n/a", cache.get("n/a").map(|entry| entry.revision)));
@@ -292,7 +292,7 @@ fn event_lists_and_watches_return_the_written_bytes() {
             let page = cache.list_at(&selection, after.as_deref(), 2, revision).expect("the ring has it");
             bodies.extend(page.items.iter().map(|entry| entry.body.clone()));
             let left = (expected.len() - bodies.len()) as u64;
-            assert_eq!(page.remaining, (left > 0 && selection.is_plain()).then_some(left));
+            assert_eq!(page.remaining, (left > 0 && selection.has_no_selectors()).then_some(left));
             after = page.next_after;
             if after.is_none() {
                 break;

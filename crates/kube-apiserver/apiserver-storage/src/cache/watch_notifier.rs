@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::selection::Source;
 use super::{Entry, Event};
 
-const SILENT: u64 = u64::MAX;
+const NOT_NOTIFIED: u64 = u64::MAX;
 /// Each event is looked up in every index. Beyond this number, a new label key gets none.
 const MAX_INDEXES: usize = 64;
 
@@ -35,18 +35,18 @@ pub struct Subscription {
 
 impl Subscription {
     pub fn notify(&self, cursor: u64) {
-        if self.cursor.fetch_min(cursor, Ordering::AcqRel) == SILENT {
+        if self.cursor.fetch_min(cursor, Ordering::AcqRel) == NOT_NOTIFIED {
             self.notified.notify_one();
         }
     }
 
     /// Returns the cursor of the pending notification, if any, and clears it.
     pub fn take(&self) -> Option<u64> {
-        Some(self.cursor.swap(SILENT, Ordering::AcqRel)).filter(|cursor| *cursor != SILENT)
+        Some(self.cursor.swap(NOT_NOTIFIED, Ordering::AcqRel)).filter(|cursor| *cursor != NOT_NOTIFIED)
     }
 
-    pub fn is_silent(&self) -> bool {
-        self.cursor.load(Ordering::Acquire) == SILENT
+    pub fn has_no_notification(&self) -> bool {
+        self.cursor.load(Ordering::Acquire) == NOT_NOTIFIED
     }
 }
 
@@ -85,7 +85,7 @@ impl WatchNotifier {
         };
         self.last_id += 1;
         let key = (self.hash((&topic.value, label.map(|(_, value)| value))), self.last_id);
-        let subscription = Arc::new(Subscription { index, key, cursor: SILENT.into(), notified: Notify::new() });
+        let subscription = Arc::new(Subscription { index, key, cursor: NOT_NOTIFIED.into(), notified: Notify::new() });
         self.indexes.entry(subscription.index.clone()).or_default().insert(key, subscription.clone());
         subscription
     }
@@ -145,7 +145,7 @@ mod tests {
             let subscription = notifier.subscribe(&selection.topic(), selection.required_label());
             notifier.notify(&event, 0);
             subscriptions.push(subscription.clone());
-            !subscription.is_silent()
+            !subscription.has_no_notification()
         };
         for labels in ["app=old", "app==new", "app", "app!=x", "app%20in%20(a,new)", "app%20notin%20(x)"] {
             assert_eq!(["", "a", "b"].map(|namespace| is_notified(namespace, labels)), [true, true, false], "{labels}");

@@ -8,14 +8,14 @@ use super::watch_notifier::Subscription;
 use super::{Cache, Event, Items, Selection, pages};
 
 /// The most events returned at once.
-const BATCH: usize = 256;
+const MAX_BATCH: usize = 256;
 
 /// Where a watch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// The present state as a list of additions, then what follows.
+    /// The current objects as `ADDED` events, then later changes.
     Now,
-    /// What follows a revision.
+    /// The changes after a revision.
     After(u64),
 }
 
@@ -96,7 +96,9 @@ impl Watcher {
     /// Whether this watcher has seen all that concerns it, up to the revision that the caches had reached before the call.
     pub fn is_drained(&self) -> bool {
         // Changes after the cache was retired go to its replacement.
-        !self.cache.is_retired() && self.cache.state.read().epoch == self.epoch && self.subscription.is_silent()
+        !self.cache.is_retired()
+            && self.cache.state.read().epoch == self.epoch
+            && self.subscription.has_no_notification()
     }
 
     fn poll(&mut self) -> Result<Vec<Arc<Event>>, WatchLost> {
@@ -105,10 +107,10 @@ impl Watcher {
         if state.epoch != self.epoch {
             return Err(lost);
         }
-        let Some(news) = self.subscription.take() else { return Ok(Vec::new()) };
+        let Some(notified_cursor) = self.subscription.take() else { return Ok(Vec::new()) };
         // The notification may be for an event that was already read in an earlier batch.
-        self.cursor = self.cursor.max(news);
-        let (batch, next) = state.ring.read(self.cursor, BATCH, self.value).ok_or(lost)?;
+        self.cursor = self.cursor.max(notified_cursor);
+        let (batch, next) = state.ring.read(self.cursor, MAX_BATCH, self.value).ok_or(lost)?;
         self.cursor = next;
         if self.cursor < state.ring.end() {
             self.subscription.notify(self.cursor);

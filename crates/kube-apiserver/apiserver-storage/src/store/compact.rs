@@ -24,11 +24,13 @@ pub async fn run(store: Store, interval: Duration, stop: CancellationToken) {
     if interval.is_zero() {
         return;
     }
-    stop.run_until_cancelled(Box::pin(async { tokio::join!(periodically(&store, interval), under_pressure(&store)) }))
-        .await;
+    stop.run_until_cancelled(Box::pin(async {
+        tokio::join!(compact_periodically(&store, interval), compact_under_quota_pressure(&store))
+    }))
+    .await;
 }
 
-async fn under_pressure(store: &Store) {
+async fn compact_under_quota_pressure(store: &Store) {
     loop {
         store.pressure.step_completed.notified().await;
         if let Err(error) = relieve_pressure(store).await {
@@ -122,7 +124,7 @@ async fn resume(store: &Store, target: u64, interval: Duration) -> Result<(), Er
 }
 
 /// Compacts to the revision seen one interval ago, unless another server has claimed this interval.
-async fn periodically(store: &Store, interval: Duration) {
+async fn compact_periodically(store: &Store, interval: Duration) {
     let (mut last, claimed_target) = last_claim(store).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to read the last etcd compaction");
         (Claim::default(), 0)

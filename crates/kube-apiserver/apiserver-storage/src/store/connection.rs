@@ -23,10 +23,10 @@ const FAILOVER_KEEP_ALIVE: (Duration, Duration) = (Duration::from_millis(5500), 
 
 pub async fn open(config: &Config, dialer: Dialer) -> anyhow::Result<Arc<ArcSwap<Client>>> {
     let watch = config.ca.is_some().then(|| Watch::new(files(config).map(PathBuf::as_path))).transpose();
-    let seen = public(config);
+    let seen = read_certificates(config);
     let client = Arc::new(ArcSwap::from_pointee(connect(config, &dialer).await?));
     if let Some(watch) = watch.context("cannot watch the etcd certificate files")? {
-        tokio::spawn(follow(config.clone(), dialer, seen, Arc::downgrade(&client), watch));
+        tokio::spawn(reload_on_change(config.clone(), dialer, seen, Arc::downgrade(&client), watch));
     }
     Ok(client)
 }
@@ -36,7 +36,7 @@ fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
 }
 
 /// Returns the contents of the CA and certificate files.
-fn public(config: &Config) -> Vec<Option<Vec<u8>>> {
+fn read_certificates(config: &Config) -> Vec<Option<Vec<u8>>> {
     files(config).take(2).map(|file| std::fs::read(file).ok()).collect()
 }
 
@@ -63,7 +63,7 @@ async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
     Ok(Client::connect(&config.servers, Some(options)).await?)
 }
 
-async fn follow(
+async fn reload_on_change(
     config: Config,
     dialer: Dialer,
     mut seen: Vec<Option<Vec<u8>>>,
@@ -71,7 +71,7 @@ async fn follow(
     mut watch: Watch,
 ) {
     while watch.changed().await.is_ok() {
-        let (Some(client), now) = (client.upgrade(), public(&config)) else { return };
+        let (Some(client), now) = (client.upgrade(), read_certificates(&config)) else { return };
         if now != seen {
             match connect(&config, &dialer).await {
                 Ok(new) => {

@@ -79,15 +79,15 @@ impl HistoryStore {
         let mut response = with_retries(Error::Read, |_| self.store.range(&full_key, None)).await?;
         let Some(kv) = response.take_kvs().pop() else { return Ok(None) };
         let mut segment = Stored { key: self.object_key(key), ..stored(kv) };
-        if self.store.encryption.may_concern(&segment) {
-            Box::pin(self.store.encryption.open(&mut segment)).await?;
+        if self.store.encryption.needs_decryption(&segment) {
+            Box::pin(self.store.encryption.decrypt(&mut segment)).await?;
         }
         Ok(Some(segment.value))
     }
 
     /// Encrypts a segment like the objects of its resource.
     pub async fn encrypt(&self, key: &str, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
-        Ok(self.store.encryption.seal(&self.object_key(key), &plain).await?.unwrap_or(plain))
+        Ok(self.store.encryption.encrypt(&self.object_key(key), &plain).await?.unwrap_or(plain))
     }
 
     /// Applies `writes` and sets the cursor, if the cursor still has the revision `expected`. Returns its new revision,

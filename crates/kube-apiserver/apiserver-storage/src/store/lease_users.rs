@@ -44,14 +44,14 @@ impl LeaseUser {
     /// Writes one heartbeat. Unregisters and returns the conflict if an earlier server seems to use another copy.
     ///
     /// Only a failed read is an error, because a server must be able to start on a store that is over its quota.
-    pub async fn beat(&self, main: &Store, separate: &Store) -> Result<Option<Conflict>, Error> {
+    pub async fn heartbeat(&self, main: &Store, separate: &Store) -> Result<Option<Conflict>, Error> {
         let directory = format!("{}/lease-store-users/", main.prefix);
         let (key, value) = (format!("{directory}{}", self.id), self.count.fetch_add(1, Ordering::Relaxed).to_string());
-        let written = separate.announce(&key, &value, HEARTBEAT_TTL).await;
+        let written = separate.put_with_ttl(&key, &value, HEARTBEAT_TTL).await;
         let mut conflict = find_conflict(main, separate, &directory, &key).await?;
         if conflict.is_none() {
             let registered =
-                if written.is_ok() { main.announce(&key, &value, REGISTRATION_TTL).await } else { written };
+                if written.is_ok() { main.put_with_ttl(&key, &value, REGISTRATION_TTL).await } else { written };
             match registered {
                 // Another server may have registered since the first look.
                 Ok(()) => conflict = find_conflict(main, separate, &directory, &key).await?,
@@ -59,7 +59,7 @@ impl LeaseUser {
             }
         }
         if conflict.is_some()
-            && let Err(error) = main.withdraw(&key).await
+            && let Err(error) = main.delete_key(&key).await
         {
             tracing::warn!(%error, "failed to unregister as a user of the Lease store");
         }
@@ -70,7 +70,7 @@ impl LeaseUser {
     /// Lease store was restored under it, this waits until its registration expires or its next heartbeat arrives.
     pub async fn register(&self, main: &Store, separate: &Store) -> Result<bool, Error> {
         let mut last: Option<Conflict> = None;
-        while let Some(conflict) = self.beat(main, separate).await? {
+        while let Some(conflict) = self.heartbeat(main, separate).await? {
             if last.is_some_and(|last| last.key == conflict.key && last.count != conflict.count) {
                 return Ok(false);
             }

@@ -50,7 +50,7 @@ pub(crate) use self::readability::Readability;
 pub use self::watch::{Change, Changes, WatchEnd};
 
 /// The gRPC message limit. It exceeds any realistic page of `PAGE` objects, each of which can be up to 1.5 MiB.
-const MAX_MESSAGE: usize = 512 << 20;
+const MAX_MESSAGE_BYTES: usize = 512 << 20;
 /// Keys fetched per range request when a whole prefix is read.
 const PAGE: i64 = 2000;
 /// The page size while very many keys remain. This is upstream's largest page.
@@ -169,7 +169,7 @@ impl Store {
     }
 
     fn kv(&self) -> etcd_client::KvClient {
-        self.client.load().kv_client().max_decoding_message_size(MAX_MESSAGE)
+        self.client.load().kv_client().max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Sends a transaction, and repeats it after a transient error.
@@ -179,7 +179,7 @@ impl Store {
 
     /// The newest committed revision, by a linearizable read.
     pub async fn revision(&self) -> Result<u64, Error> {
-        let answer = with_retries(Error::Read, |_| self.ask_revision()).await?;
+        let answer = with_retries(Error::Read, |_| self.read_revision()).await?;
         revision_of(answer.header())
     }
 
@@ -192,7 +192,7 @@ impl Store {
 
     /// Checks that the store responds within `timeout`, without retrying.
     pub async fn probe(&self, timeout: Duration) -> Result<(), Error> {
-        let answer = tokio::time::timeout(timeout, self.ask_revision()).await.map_err(|_| Error::Timeout)?;
+        let answer = tokio::time::timeout(timeout, self.read_revision()).await.map_err(|_| Error::Timeout)?;
         answer.map(drop).map_err(Error::Read)
     }
 
@@ -207,7 +207,7 @@ impl Store {
         format!("{}/\0revision", self.prefix)
     }
 
-    async fn ask_revision(&self) -> Result<GetResponse, etcd_client::Error> {
+    async fn read_revision(&self) -> Result<GetResponse, etcd_client::Error> {
         self.kv().get(self.revision_key(), Some(GetOptions::new().with_count_only())).await
     }
 
@@ -215,15 +215,15 @@ impl Store {
         let mut answer = with_retries(Error::Read, |_| self.range(key, None)).await?;
         let revision = revision_of(answer.header())?;
         let mut found = answer.take_kvs().pop().map(stored);
-        self.open(found.as_mut_slice()).await?;
+        self.decode(found.as_mut_slice()).await?;
         Ok((found, revision))
     }
 
     /// Decrypts stored values and converts them to plain JSON.
-    async fn open(&self, all: &mut [Stored]) -> Result<(), Error> {
+    async fn decode(&self, all: &mut [Stored]) -> Result<(), Error> {
         for stored in all {
-            if self.encryption.may_concern(stored) {
-                Box::pin(self.encryption.open(stored)).await?;
+            if self.encryption.needs_decryption(stored) {
+                Box::pin(self.encryption.decrypt(stored)).await?;
             }
             self.upstream_decoder.translate(stored)?;
         }
@@ -232,8 +232,8 @@ impl Store {
 
     /// Decodes one value of a list. An unreadable value is left empty, which marks it as corrupt without failing the
     /// list.
-    async fn open_listed(&self, stored: &mut Stored) -> Result<(), Error> {
-        match self.open(std::slice::from_mut(stored)).await {
+    async fn decode_listed(&self, stored: &mut Stored) -> Result<(), Error> {
+        match self.decode(std::slice::from_mut(stored)).await {
             Err(error @ Error::Decode { .. }) if !self.upstream_decoder.is_critical(&stored.key) => {
                 tracing::error!(
                     %error,
@@ -258,11 +258,11 @@ impl Store {
 
     /// Decodes the values of watch events. This is separate from receiving them, because it may wait for a KMS plugin
     /// and receiving may be cancelled at any time.
-    pub async fn open_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
+    pub async fn decode_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
         for change in changes {
             if let Change::Put(stored) = change {
                 self.pressure.record_write(stored.revision, stored.key.len() + stored.value.len());
-                self.open_listed(stored).await?;
+                self.decode_listed(stored).await?;
             }
         }
         Ok(())
@@ -282,7 +282,7 @@ impl Store {
         let (more, count) = (answer.more(), unsigned(answer.count()));
         let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
         for stored in &mut items {
-            self.open_listed(stored).await?;
+            self.decode_listed(stored).await?;
         }
         Ok(Page { items, more, revision: if revision == 0 { seen } else { revision }, count })
     }
@@ -326,23 +326,23 @@ impl Store {
             None => 0,
         };
         let sealed = match value {
-            Some(value) => self.encryption.seal(key, value).await?,
+            Some(value) => self.encryption.encrypt(key, value).await?,
             None => None,
         };
         let mut written =
             self.swap(Swap { key, precondition, fence, value: sealed.as_deref().or(value), lease }).await?;
         if let Written::Conflict(current) = &mut written {
-            self.open(current.as_mut_slice()).await?;
+            self.decode(current.as_mut_slice()).await?;
         }
         Ok(written)
     }
 
     /// Writes a key that is not an object, and that expires unless it is announced again within `ttl`.
-    pub async fn announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
-        with_retries(Error::Write, |_| self.try_announce(key, value, ttl)).await
+    pub async fn put_with_ttl(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
+        with_retries(Error::Write, |_| self.try_put_with_ttl(key, value, ttl)).await
     }
 
-    async fn try_announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), etcd_client::Error> {
+    async fn try_put_with_ttl(&self, key: &str, value: &str, ttl: Duration) -> Result<(), etcd_client::Error> {
         let (mut leases, seconds) = (self.client.load().lease_client(), signed(ttl.as_secs()));
         // Renewing the lease of an unchanged key costs no write.
         let current = self.range(key, None).await?.take_kvs().pop();
@@ -355,7 +355,7 @@ impl Store {
         self.kv().put(key, value, Some(PutOptions::new().with_lease(lease))).await.map(drop)
     }
 
-    pub async fn withdraw(&self, key: &str) -> Result<(), Error> {
+    pub async fn delete_key(&self, key: &str) -> Result<(), Error> {
         self.kv().delete(key, None).await.map(drop).map_err(Error::Write)
     }
 
@@ -376,7 +376,7 @@ impl Store {
             TxnOpResponse::Get(mut get) => get.take_kvs().pop().map(stored),
             _ => None,
         });
-        if tries > 1 { swap.settle(current, revision) } else { Ok(Written::Conflict(current)) }
+        if tries > 1 { swap.resolve_lost_response(current, revision) } else { Ok(Written::Conflict(current)) }
     }
 
     /// Watches all keys under the prefix, starting at `revision`.
@@ -459,7 +459,7 @@ impl Swap<'_> {
     /// sets, that attempt succeeded, or another client wrote the same value, which is equivalent. Otherwise the outcome
     /// is unknown. Reporting a conflict would then retry the request on the current object, which could apply it twice
     /// or delete an object that was created later.
-    fn settle(&self, current: Option<Stored>, revision: u64) -> Result<Written, Error> {
+    fn resolve_lost_response(&self, current: Option<Stored>, revision: u64) -> Result<Written, Error> {
         match (&current, self.value) {
             (Some(stored), Some(value)) if stored.value == value => Ok(Written::At(stored.revision)),
             (None, None) => Ok(Written::At(revision)),
@@ -514,16 +514,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_was_not_heard_of_is_known_by_what_it_has_left() {
+    fn a_lost_response_is_resolved_by_the_stored_value() {
         let there = |value: &str| Some(Stored { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
         let put = Swap { key: "k", precondition: 5.into(), fence: None, value: Some(b"new"), lease: 0 };
-        assert!(matches!(put.settle(there("new"), 9), Ok(Written::At(7))));
-        assert!(matches!(put.settle(there("other"), 9), Err(Error::OutcomeUnknown)));
-        assert!(matches!(put.settle(None, 9), Err(Error::OutcomeUnknown)));
-        assert!(matches!(Swap { precondition: 0.into(), ..put }.settle(None, 9), Ok(Written::Conflict(None))));
+        assert!(matches!(put.resolve_lost_response(there("new"), 9), Ok(Written::At(7))));
+        assert!(matches!(put.resolve_lost_response(there("other"), 9), Err(Error::OutcomeUnknown)));
+        assert!(matches!(put.resolve_lost_response(None, 9), Err(Error::OutcomeUnknown)));
+        assert!(matches!(
+            Swap { precondition: 0.into(), ..put }.resolve_lost_response(None, 9),
+            Ok(Written::Conflict(None))
+        ));
         let delete = Swap { value: None, ..put };
-        assert!(matches!(delete.settle(None, 9), Ok(Written::At(9))));
-        assert!(matches!(delete.settle(there("new"), 9), Err(Error::OutcomeUnknown)));
+        assert!(matches!(delete.resolve_lost_response(None, 9), Ok(Written::At(9))));
+        assert!(matches!(delete.resolve_lost_response(there("new"), 9), Err(Error::OutcomeUnknown)));
     }
 
     #[test]

@@ -41,11 +41,11 @@ impl Past {
             self.changes.push_back(change);
         }
         while self.bytes > max_bytes {
-            self.forget_through(self.changes[0].revision);
+            self.drop_through(self.changes[0].revision);
         }
     }
 
-    fn forget_through(&mut self, revision: u64) {
+    fn drop_through(&mut self, revision: u64) {
         self.since = self.since.max(revision);
         let count = self.changes.partition_point(|change| change.revision <= revision);
         self.bytes -= self.changes.drain(..count).map(|change| change.size()).sum::<usize>();
@@ -110,9 +110,9 @@ impl Store {
                 let kv = event.kv().ok_or(WatchEnd::Failed(Error::Protocol))?;
                 reached = unsigned(kv.mod_revision());
                 if reached <= through && kv.key().starts_with(prefix.as_bytes()) {
-                    match self.open_past(event, reached).await {
+                    match self.decode_past(event, reached).await {
                         Some(change) => past.push(change, max_bytes),
-                        None => past.forget_through(reached),
+                        None => past.drop_through(reached),
                     }
                 }
             }
@@ -121,13 +121,13 @@ impl Store {
     }
 
     /// Returns `None` if a value is compacted or unreadable.
-    async fn open_past(&self, event: &etcd_client::Event, revision: u64) -> Option<PastChange> {
+    async fn decode_past(&self, event: &etcd_client::Event, revision: u64) -> Option<PastChange> {
         let current = event.kv().filter(|_| event.event_type() == EventType::Put);
         let is_creation = current.is_some_and(|kv| kv.create_revision() == kv.mod_revision());
         let mut previous = if is_creation { None } else { Some(stored(event.prev_kv()?.clone())) };
         let mut current = current.cloned().map(stored);
-        self.open(previous.as_mut_slice()).await.ok()?;
-        self.open(current.as_mut_slice()).await.ok()?;
+        self.decode(previous.as_mut_slice()).await.ok()?;
+        self.decode(current.as_mut_slice()).await.ok()?;
         Some(PastChange { revision, previous, current })
     }
 }

@@ -19,7 +19,7 @@ impl Store {
         let mut answer = with_retries(Error::Read, |_| self.range(key, None)).await?;
         let Some(raw) = answer.take_kvs().pop().map(stored) else { return Ok(Readability::Absent) };
         let mut opened = raw.clone();
-        match self.open(std::slice::from_mut(&mut opened)).await {
+        match self.decode(std::slice::from_mut(&mut opened)).await {
             Ok(()) => Ok(Readability::Readable(opened)),
             Err(Error::Decode { .. }) => Ok(Readability::Corrupt(raw.revision)),
             Err(Error::Open { .. }) => {

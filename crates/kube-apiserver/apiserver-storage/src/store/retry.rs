@@ -1,6 +1,6 @@
 //! Retries requests on another member, because they fail during a leader election or after a member stops. etcd's own
 //! client does this for reads. Here writes are retried too, because each is a compare-and-swap: if one succeeded but
-//! its response was lost, the retry fails the compare, and `Swap::settle` recognizes the value.
+//! its response was lost, the retry fails the compare, and `Swap::resolve_lost_response` recognizes the value.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_passes_is_tried_again_and_nothing_else() {
+    async fn only_transient_errors_are_retried() {
         let cases: [(fn() -> etcd_client::Error, usize); 4] = [
             (|| refused(Code::Unavailable), 4),
             (broken, 4),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn patience_ends() {
+    async fn retries_stop_at_the_deadline() {
         let began = Instant::now();
         let silent = with_retries(Error::Read, |_| std::future::pending::<Result<(), _>>()).await;
         assert!(matches!(silent, Err(Error::Timeout)) && began.elapsed() >= DEADLINE);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use apiserver_model::catalog::{Catalog, Kind};
-use apiserver_model::object::{self, MAX_DEPTH, fits};
+use apiserver_model::object::{self, MAX_DEPTH, is_within_depth};
 use serde_json::{Map, Value, json};
 
 use super::{Error, Stored};
@@ -43,19 +43,19 @@ impl UpstreamDecoder {
         Self { prefix: format!("{prefix}/"), kinds: catalog.stored().map(entry).collect() }
     }
 
-    fn known(&self, key: &str) -> Option<&(Arc<Kind>, String)> {
+    fn kind_of_key(&self, key: &str) -> Option<&(Arc<Kind>, String)> {
         let path = key.strip_prefix(&self.prefix)?;
         path.match_indices('/').take(2).find_map(|(end, _)| self.kinds.get(&path[..end]))
     }
 
     pub fn is_critical(&self, key: &str) -> bool {
-        self.known(key).is_some_and(|(kind, _)| kind.is_critical())
+        self.kind_of_key(key).is_some_and(|(kind, _)| kind.is_critical())
     }
 
     /// Converts a value that upstream wrote. Values in this server's format, custom resources and unknown keys are left
     /// unchanged.
     pub fn translate(&self, stored: &mut Stored) -> Result<(), Error> {
-        let known = self.known(&stored.key);
+        let known = self.kind_of_key(&stored.key);
         // Upstream's JSON starts like ours, but ends with a newline, which would split a watch frame in two.
         let is_own = |beginning: &str| stored.value.starts_with(beginning.as_bytes()) && stored.value.ends_with(b"}");
         let is_broken = || serde_json::from_slice::<serde::de::IgnoredAny>(&stored.value).is_err();
@@ -69,20 +69,20 @@ impl UpstreamDecoder {
     }
 }
 
-fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
+fn read(storage_kind: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     let (kind, mut object) = if bytes.starts_with(b"{") {
         let mut object: Value = serde_json::from_slice(bytes)?;
         if object["apiVersion"] == OLD_DEFINITIONS {
             convert_crd_to_v1(&mut object).context("the CRD has no versions")?;
-            kept.row.set_type(&mut object);
+            storage_kind.row.set_type(&mut object);
         }
         if object["apiVersion"] == OLD_ADMISSION {
             default_beta_webhooks(&mut object);
         }
-        (version(kept, object["apiVersion"].as_str().unwrap_or_default())?, object)
+        (version(storage_kind, object["apiVersion"].as_str().unwrap_or_default())?, object)
     } else {
         let unknown = protobuf::envelope(bytes)?;
-        let kind = version(kept, unknown.api_version)?;
+        let kind = version(storage_kind, unknown.api_version)?;
         let object =
             protobuf::decode(unknown.raw, kind.message.as_ref().context("protobuf is not supported for this kind")?)?;
         let mut object = object.into();
@@ -91,27 +91,29 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
         }
         (kind, object)
     };
-    ensure!(fits(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
+    ensure!(is_within_depth(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
     kind.row.set_type(&mut object);
     // Apply defaults on read, as upstream does, because the object may predate some of its fields.
     let mut object = kind.to_storage(object);
-    let gated = GatedFields::with(kept.features, &kept.row, &object);
-    kept.strategy.default(&mut object)?;
+    let gated = GatedFields::with(storage_kind.features, &storage_kind.row, &object);
+    storage_kind.strategy.default(&mut object)?;
     gated.restore(&mut object);
     Ok(object)
 }
 
 /// Returns the version of the kind with which an object of `api_version` is decoded.
-fn version(kept: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
+fn version(storage_kind: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
     let alike = STABLE_BETAS.iter().filter(|(version, _)| *version == api_version).flat_map(|(_, kinds)| *kinds);
-    if api_version == kept.row.api_version() || alike.into_iter().any(|name| kept.row.kind.starts_with(name)) {
-        return Ok(kept.clone());
+    if api_version == storage_kind.row.api_version()
+        || alike.into_iter().any(|name| storage_kind.row.kind.starts_with(name))
+    {
+        return Ok(storage_kind.clone());
     }
-    kept.sibling(api_version).with_context(|| {
-        let mend = format!("kubectl get {} -A -o json | kubectl replace -f -", kept.row.group_resource());
+    storage_kind.sibling(api_version).with_context(|| {
+        let remedy = format!("kubectl get {} -A -o json | kubectl replace -f -", storage_kind.row.group_resource());
         format!(
             "the object is stored as {api_version}, which is not supported; migrate it with the API server that wrote \
-             it: {mend}"
+             it: {remedy}"
         )
     })
 }
@@ -218,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_read_in_the_version_that_is_kept() {
-        for (path, kind, stored, kept) in [
+    fn protobuf_is_converted_to_the_storage_version() {
+        for (path, kind, stored, storage_kind) in [
             ("services/specs/n/a", "Service", "v1", "v1"),
             ("horizontalpodautoscalers/n/a", "HorizontalPodAutoscaler", "autoscaling/v1", "autoscaling/v2"),
             ("resourceclaims/n/a", "ResourceClaim", "resource.k8s.io/v1beta2", "resource.k8s.io/v1"),
         ] {
             let read = object(path, protobuf::wrap(stored, kind, NAMED));
-            assert_eq!([&read["apiVersion"], &read["kind"], &read["metadata"]["name"]], [kept, kind, "a"]);
+            assert_eq!([&read["apiVersion"], &read["kind"], &read["metadata"]["name"]], [storage_kind, kind, "a"]);
         }
         assert_eq!(object("secrets/n/a", protobuf::wrap("v1", "Secret", NAMED))["type"], "Opaque");
         let line = b"{\"kind\":\"ConfigMap\",\"apiVersion\":\"v1\",\"metadata\":{}}\n";
@@ -233,16 +235,16 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_unless_nobody_would_miss_it() {
+    fn unreadable_values_fail_except_for_unknown_keys() {
         let old = protobuf::wrap("networking.k8s.io/v1beta1", "Ingress", NAMED);
-        let refusal = translated("ingress/n/a", old.clone()).expect_err("its fields were others");
-        assert!(refusal.contains("/r/ingress/n/a") && refusal.contains("kubectl get ingresses."), "{refusal}");
+        let error = translated("ingress/n/a", old.clone()).expect_err("its fields were others");
+        assert!(error.contains("/r/ingress/n/a") && error.contains("kubectl get ingresses."), "{error}");
         assert!(translated("pods/n/a", b"k8s\0\xff".to_vec()).is_err());
         assert_eq!(translated("ranges/servicenodeports", old.clone()), Ok(old));
     }
 
     #[test]
-    fn each_version_of_a_definition_gets_what_all_have() {
+    fn shared_crd_settings_are_copied_to_each_version() {
         let schema = json!({"openAPIV3Schema": {"type": "object"}});
         let old = json!({"apiVersion": OLD_DEFINITIONS, "kind": "CustomResourceDefinition", "spec": {
             "version": "v1", "versions": [{"name": "v1"}, {"name": "v2"}], "validation": schema,

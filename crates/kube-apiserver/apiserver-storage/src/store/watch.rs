@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_client::{EventType, WatchOptions, WatchStream};
 use tokio::time::Instant;
 
-use super::{Error, MAX_MESSAGE, Store, Stored, lease_location, unsigned};
+use super::{Error, MAX_MESSAGE_BYTES, Store, Stored, lease_location, unsigned};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -69,7 +69,7 @@ impl Changes {
         options: WatchOptions,
         has_reliable_progress: bool,
     ) -> Result<Self, Error> {
-        let mut watcher = store.client.load().watch_client().max_decoding_message_size(MAX_MESSAGE);
+        let mut watcher = store.client.load().watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
         let stream = watcher.watch(prefix, Some(options.with_prefix())).await.map_err(Error::Watch)?;
         Ok(Self {
             stream,
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_mended_etcd_is_believed() {
+    fn only_fixed_etcd_versions_have_reliable_progress() {
         assert!(["3.4.31", "3.5.13", "3.6.0-rc.1", "4.0.0"].into_iter().all(has_reliable_progress));
         assert!(!["3.4.23", "3.5.12", "3.3.40", ""].into_iter().any(has_reliable_progress));
     }

@@ -27,7 +27,7 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
     }
     let wanted = request.latest.unwrap_or_else(|| caches.last_revocation());
     while caches.revision() < wanted && Box::pin(caches.reach(wanted)).await.is_err() {
-        caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
+        caches.check_not_stalled().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
     }
     Ok(caches.revision() != before)
 }
@@ -37,7 +37,7 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
 async fn may_read_store(api: &Api, request: &Request) -> bool {
     let Request { info, user, .. } = request;
     user.in_group(AUTHENTICATED)
-        || Box::pin(api.authorizer.ask(user, &info.into())).await.allowed
+        || Box::pin(api.authorizer.decide_async(user, &info.into())).await.allowed
         // This check is repeated for the request itself, so metrics count such an impersonation attempt twice.
         || matches!(Box::pin(impersonation::apply(&api.authorizer, &api.metrics.access, request)).await, Ok(Some(_)))
 }
@@ -48,7 +48,7 @@ fn depends_on_store(api: &Api, Request { info, query, .. }: &Request) -> bool {
     let takes_any = matches!(&*info.verb, "get" | "list")
         && info.subresource.is_empty()
         && query.get("resourceVersion") == Some("0")
-        && query.filled("continue").is_none()
+        && query.non_empty("continue").is_none()
         && api.aggregated.find(info).is_none();
     info.is_resource && !takes_any
 }

@@ -28,7 +28,7 @@ pub fn is_update(info: &RequestInfo, reply: &Reply) -> bool {
 pub async fn until_served(api: &Api) {
     let served = async {
         let cache = api.cached(PATH);
-        if api.caches.own_writes(cache).await.is_ok() {
+        if api.caches.wait_for_own_writes(cache).await.is_ok() {
             let wanted = cache.revision();
             drop(api.crds_served.subscribe().wait_for(|served| *served >= wanted).await);
         }

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use api::ApiError;
 use apiserver_auth::authn::request_header::FrontProxies;
-use apiserver_auth::authn::{Certified, impersonation};
+use apiserver_auth::authn::{CertIdentity, impersonation};
 use apiserver_extensions::aggregation::{self, identity};
 use apiserver_history::handler as history;
 use apiserver_model::authz::Attributes;
-use apiserver_model::http::accept::{Accept, Encoding, Offer, takes_gzip};
+use apiserver_model::http::accept::{Accept, Encoding, Offer, accepts_gzip};
 use apiserver_model::http::body;
 use apiserver_model::http::info::RequestInfo;
 use apiserver_model::http::query::Query;
@@ -40,7 +40,7 @@ use crate::state::Api;
 use crate::{preauth, request_tracing, routes};
 
 /// How long a request waits for a server that has only just started.
-const STARTING: Duration = Duration::from_secs(5);
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
 
 /// The minimum time that a client gets to read a response, even if the request's deadline is near.
 const MIN_READ_TIME: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub struct Chain {
 /// The client certificate of a request's connection.
 #[derive(Clone, Copy)]
 pub(crate) struct ClientCertificate<'a> {
-    pub certified: Certified<'a>,
+    pub certified: CertIdentity<'a>,
     pub host: Option<&'a HostCertificate>,
 }
 
@@ -78,13 +78,13 @@ fn without_body(response: Response<ResponseBody>) -> Response<ResponseBody> {
 }
 
 /// A long response keeps its seat while it is sent, and is aborted at the request's deadline.
-fn in_time(body: ResponseBody, seat: Option<Seat>, left: Duration) -> ResponseBody {
-    let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::SHORT as u64);
+fn with_deadline(body: ResponseBody, seat: Option<Seat>, left: Duration) -> ResponseBody {
+    let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::MAX_BUFFERED_BYTES as u64);
     if is_short { body } else { DeadlineBody::within(left, body, seat).boxed_unsync() }
 }
 
 /// Keeps something alive for as long as a body is sent.
-fn holding(body: ResponseBody, held: impl Send + 'static) -> ResponseBody {
+fn hold_while_sending(body: ResponseBody, held: impl Send + 'static) -> ResponseBody {
     let carry = move |error| {
         let _held = &held;
         error
@@ -92,7 +92,7 @@ fn holding(body: ResponseBody, held: impl Send + 'static) -> ResponseBody {
     body.map_err(carry).boxed_unsync()
 }
 
-fn log_refusal(request: &Request, error: &ApiError) {
+fn log_rejection(request: &Request, error: &ApiError) {
     let (info, user) = (&request.info, &request.user.name);
     // An error from a webhook or policy could quote a Secret.
     let why = error.loggable_message().filter(|_| info.resource != "secrets").unwrap_or(error.reason());
@@ -108,7 +108,7 @@ fn audited(
     match audit_context {
         Some(mut audit_context) if goes_on => {
             let receipt = audit_context.started();
-            (response.map(|stream| holding(stream, audit_context)), receipt)
+            (response.map(|stream| hold_while_sending(stream, audit_context)), receipt)
         }
         Some(audit_context) => (response, audit_context.complete()),
         None => (response, Receipt::default()),
@@ -133,7 +133,7 @@ fn traced(response: Response<ResponseBody>, span: &Span) -> Response<ResponseBod
         return response;
     }
     request_tracing::record_status(span, response.status());
-    response.map(|body| holding(body, span.clone()))
+    response.map(|body| hold_while_sending(body, span.clone()))
 }
 
 impl Chain {
@@ -153,12 +153,12 @@ impl Chain {
         let mut request = Request::new(incoming, caller, info, query, audit_id);
         let mut trace = Trace { received, span: None };
         let mut result = self.with_timeout(&mut request, certificate, &mut trace).await;
-        request.audit(|audit_context| audit_context.answered(&mut result));
+        request.audit(|audit_context| audit_context.record_response(&mut result));
         // Release the seat before sending an error. Any client can provoke a long one, and must not hold a seat by not
         // reading it.
         let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
         if let Err(error) = &result {
-            log_refusal(&request, error);
+            log_rejection(&request, error);
         }
         let is_refused = !result.as_ref().is_ok_and(|reply| !reply.code.is_client_error());
         if is_refused && let Some(body) = request.take_body() {
@@ -174,11 +174,11 @@ impl Chain {
             response = without_body(response);
         } else if !request.info.is_long_running() || is_refused {
             let left = self.timeout(&request).saturating_sub(started.elapsed()).max(MIN_READ_TIME);
-            response = response.map(|body| in_time(body, seat, left));
+            response = response.map(|body| with_deadline(body, seat, left));
         }
         let (response, receipt) =
             audited(response, request.take_audit_context(), request.info.is_long_running() && !is_refused);
-        // The request has been carried out, so it is answered even if its audit event is lost.
+        // The request has already taken effect, so the response is sent even if its audit event is lost.
         receipt.wait().await;
         let response = traced(response, trace.span(&self.api, &request));
         self.counted(request, response, received)
@@ -196,10 +196,10 @@ impl Chain {
         started: Instant,
     ) -> Response<ResponseBody> {
         let (requests, series) = (&self.api.metrics.requests, self.series(&request));
-        requests.answered(&series, response.status(), started.elapsed(), request.waited());
+        requests.record_response(&series, response.status(), started.elapsed(), request.waited());
         // A watch holds its own guard of the long-running gauge.
         if let Some(counted) = request.long_running.take().filter(|_| request.info.verb != "watch") {
-            return response.map(|stream| holding(stream, counted));
+            return response.map(|stream| hold_while_sending(stream, counted));
         }
         let Some(mut size) = requests.size(&series) else { return response };
         if let Some(length) = response.body().size_hint().exact() {
@@ -223,10 +223,10 @@ impl Chain {
         trace: &mut Trace,
     ) -> Result<Reply, ApiError> {
         let _counted = self.api.metrics.requests.inflight(&request.info);
-        asked_timeout(request).inspect_err(|_| drop(request.begin_audit(self.api.auditor.as_ref(), None)))?;
+        requested_timeout(request).inspect_err(|_| drop(request.begin_audit(self.api.auditor.as_ref(), None)))?;
         let timeout = self.timeout(request);
         request.deadline = Some(Instant::now() + timeout);
-        let timeout = time_to_begin(&request.info, timeout);
+        let timeout = response_start_timeout(&request.info, timeout);
         let handled = self.filter_chain(request, certificate, trace);
         // The timeout covers only the start of a watch or stream, not its duration.
         match tokio::time::timeout(timeout, handled).await {
@@ -266,9 +266,9 @@ impl Chain {
     async fn authorize(&self, request: &Request) -> Result<(), ApiError> {
         let api = &self.api;
         let asked = Attributes::from(&request.info);
-        let decision = api.authorizer.ask(&request.user, &asked).await;
+        let decision = api.authorizer.decide_async(&request.user, &asked).await;
         api.metrics.access.authorized(&decision);
-        request.audit(|audit_context| audit_context.decided(&decision));
+        request.audit(|audit_context| audit_context.record_decision(&decision));
         decision.enforce(&request.user, &asked)
     }
 
@@ -280,7 +280,7 @@ impl Chain {
         }
         let remote = api.aggregated.find(&request.info);
         if remote.is_some() || request.info.is_long_running() {
-            identity::forget(&mut request.headers, api.config.front_proxies.as_ref());
+            identity::remove_headers(&mut request.headers, api.config.front_proxies.as_ref());
         }
         if let Some(remote) = remote {
             return Box::pin(aggregation::forward(api, &api.backend, &remote, request)).await;
@@ -288,11 +288,11 @@ impl Chain {
         if let Some(proxy) = &api.peers
             && let Some(peers) = proxy.route(api, request)
         {
-            identity::forget(&mut request.headers, api.config.front_proxies.as_ref());
+            identity::remove_headers(&mut request.headers, api.config.front_proxies.as_ref());
             return Box::pin(proxy.forward(&peers, request)).await;
         }
         if !request.info.is_resource {
-            request.accept.gzip = takes_gzip(&request.headers);
+            request.accept.gzip = accepts_gzip(&request.headers);
             let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));
             if is_discovery && accept?.encoding == Encoding::Yaml {
                 request.accept.encoding = Encoding::Yaml;
@@ -326,13 +326,13 @@ impl Chain {
 
     /// Waits for a seat, and checks the memory limit.
     async fn flow_control(&self, request: &mut Request) -> Result<(), ApiError> {
-        let (api, objects, patience) = (&self.api, self.listed(request), self.timeout(request));
-        let entered = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics.flows);
+        let (api, objects, timeout) = (&self.api, self.estimate_list_size(request), self.timeout(request));
+        let entered = api.flow.enter(&request.user, &request.info, objects, timeout, &api.metrics.flows);
         let (classified, seat) = request.wait_for(entered).await;
         request.classified = classified;
         *request.seat.get_mut() = seat.map_err(|error| self.shed(request, error))?;
         api.memory.check(&request.info, &request.query, request.body_bytes()).map_err(|error| {
-            api.caches.all().for_each(|cache| cache.tighten());
+            api.caches.all().for_each(|cache| cache.enforce_byte_limit());
             self.shed(request, error)
         })
     }
@@ -341,11 +341,11 @@ impl Chain {
         let api = &self.api;
         // Until ServiceAccounts and roles are loaded, every request would be denied, and clients would not retry.
         if request.info.is_resource && !api.caches.is_loaded() {
-            let loaded = tokio::time::timeout(STARTING, api.caches.wait_loaded()).await;
-            loaded.map_err(|_| still_starting(&request.info))?;
+            let loaded = tokio::time::timeout(STARTUP_WAIT, api.caches.wait_loaded()).await;
+            loaded.map_err(|_| starting_error(&request.info))?;
         }
         if request.info.is_resource {
-            api.caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
+            api.caches.check_not_stalled().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
         }
         Ok(())
     }
@@ -364,7 +364,7 @@ impl Chain {
         api.authenticator.annotate(certificate.certified, request);
         let user = user?;
         if user.in_group(user::AUTHENTICATED) {
-            request.caller.note_authenticated();
+            request.caller.record_authenticated();
         }
         request.user = user;
         api.authenticator.warn(request);
@@ -386,7 +386,7 @@ impl Chain {
     async fn impersonate(&self, request: &mut Request) -> Result<(), ApiError> {
         let api = &self.api;
         if let Some((user, constraint)) = impersonation::apply(&api.authorizer, &api.metrics.access, request).await? {
-            request.audit(|audit_context| audit_context.impersonates(&user, constraint));
+            request.audit(|audit_context| audit_context.record_impersonation(&user, constraint));
             request.user = user;
         }
         Ok(())
@@ -395,7 +395,7 @@ impl Chain {
     /// Returns the request's timeout. A client can shorten the server's, but not extend it.
     fn timeout(&self, request: &Request) -> Duration {
         let most = self.api.config.flags.request_timeout;
-        asked_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
+        requested_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
     }
 
     fn offer(&self, info: &RequestInfo) -> Offer {
@@ -407,7 +407,7 @@ impl Chain {
     }
 
     /// Estimates how many objects a list has to scan.
-    fn listed(&self, Request { info, query, user, .. }: &Request) -> usize {
+    fn estimate_list_size(&self, Request { info, query, user, .. }: &Request) -> usize {
         let is_indexed = user.node_name().is_some() && uses_node_index(info);
         if info.verb != "list" || !info.name.is_empty() || is_indexed {
             return 0;
@@ -415,7 +415,7 @@ impl Chain {
         let catalog = self.api.catalog();
         let kind = catalog.find(&info.group, &info.version, &info.resource);
         let all = kind.and_then(|kind| self.api.cache(kind)).map_or(0, |cache| cache.len());
-        let is_paged = ["labelSelector", "fieldSelector"].iter().all(|of| query.filled(of).is_none())
+        let is_paged = ["labelSelector", "fieldSelector"].iter().all(|of| query.non_empty(of).is_none())
             && query.get("resourceVersion") != Some("0");
         let limit = query.get("limit").and_then(|limit| limit.parse().ok()).filter(|limit| is_paged && *limit > 0);
         all.min(limit.unwrap_or(all))
@@ -423,7 +423,7 @@ impl Chain {
 }
 
 /// Refuses a request before the caches have loaded. client-go resumes a watch after 429, but relists after 503.
-fn still_starting(info: &RequestInfo) -> ApiError {
+fn starting_error(info: &RequestInfo) -> ApiError {
     const MESSAGE: &str = "the server is starting";
     if info.verb == "watch" {
         ApiError::too_many_requests(MESSAGE, 1)
@@ -452,12 +452,12 @@ fn uses_node_index(info: &RequestInfo) -> bool {
 
 /// Returns the time allowed until the response begins. A proxied backend may stay silent for as long as the client
 /// waits, as in a long poll or a profile.
-fn time_to_begin(info: &RequestInfo, usual: Duration) -> Duration {
-    if info.subresource == "proxy" { Duration::MAX } else { usual }
+fn response_start_timeout(info: &RequestInfo, default_timeout: Duration) -> Duration {
+    if info.subresource == "proxy" { Duration::MAX } else { default_timeout }
 }
 
-fn asked_timeout(request: &Request) -> Result<Option<Duration>, ApiError> {
-    let Some(text) = request.query.filled("timeout").filter(|_| !request.info.is_long_running()) else {
+fn requested_timeout(request: &Request) -> Result<Option<Duration>, ApiError> {
+    let Some(text) = request.query.non_empty("timeout").filter(|_| !request.info.is_long_running()) else {
         return Ok(None);
     };
     let nanoseconds = schema::cel::duration::strict(text).ok_or_else(|| {
@@ -484,16 +484,17 @@ mod tests {
     #[test]
     fn a_starting_server_does_not_make_watchers_relist() {
         let code = |query| {
-            still_starting(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &Query::parse(query))).code()
+            starting_error(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &Query::parse(query))).code()
         };
         assert_eq!(["watch=true", ""].map(code), [429, 503]);
     }
 
     #[test]
     fn only_a_proxy_waits_for_ever() {
-        let time =
-            |path: &str| time_to_begin(&RequestInfo::parse(&http::Method::GET, path, &Query::default()), STARTING);
-        assert_eq!(["/api/v1/nodes/n/proxy/x", "/api/v1/nodes/proxy"].map(time), [Duration::MAX, STARTING]);
+        let time = |path: &str| {
+            response_start_timeout(&RequestInfo::parse(&http::Method::GET, path, &Query::default()), STARTUP_WAIT)
+        };
+        assert_eq!(["/api/v1/nodes/n/proxy/x", "/api/v1/nodes/proxy"].map(time), [Duration::MAX, STARTUP_WAIT]);
     }
 
     #[test]
@@ -509,7 +510,7 @@ mod tests {
     #[test]
     fn only_the_timeout_of_the_whole_request_is_plain_text() {
         let reply = |deadline| plain_if_overdue(Err(ApiError::timeout("", 0)), Some(deadline));
-        assert!(reply(Instant::now() + STARTING).is_err());
+        assert!(reply(Instant::now() + STARTUP_WAIT).is_err());
         let plain = reply(Instant::now()).expect("a reply");
         assert!(plain.code == 504 && plain.content_type == apiserver_model::http::reply::TEXT);
     }

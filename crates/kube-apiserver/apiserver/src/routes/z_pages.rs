@@ -19,7 +19,7 @@ const VERSIONS: [&str; 2] = ["v1beta1", "v1alpha1"];
 const PATHS: [&str; 7] = ["/flagz", "/healthz", "/livez", "/metrics", "/readyz", "/statusz", "/version"];
 
 #[derive(Debug, PartialEq, Eq)]
-enum Wanted<'a> {
+enum Format<'a> {
     Text,
     Object { media_type: &'a str, version: &'a str },
 }
@@ -52,9 +52,9 @@ fn flags_text(flags: &BTreeMap<String, String>) -> String {
 }
 
 fn page(request: &Request, kind: &str, mut object: Value, text: &str) -> Result<Reply, ApiError> {
-    let wanted =
-        wanted(request.header("accept"), kind).ok_or_else(|| ApiError::not_acceptable(&[JSON, YAML, "text/plain"]))?;
-    let Wanted::Object { media_type, version } = wanted else {
+    let wanted = negotiate(request.header("accept"), kind)
+        .ok_or_else(|| ApiError::not_acceptable(&[JSON, YAML, "text/plain"]))?;
+    let Format::Object { media_type, version } = wanted else {
         let head = format!(
             "{COMPONENT} {}\nWarning: this output is not meant to be machine parsed; its format may change.",
             kind.to_lowercase()
@@ -72,17 +72,17 @@ fn page(request: &Request, kind: &str, mut object: Value, text: &str) -> Result<
 
 /// Returns the first Accept clause that can be served. Plain JSON cannot, because the client would not know which
 /// version it gets.
-fn wanted<'a>(accept: &'a str, kind: &str) -> Option<Wanted<'a>> {
+fn negotiate<'a>(accept: &'a str, kind: &str) -> Option<Format<'a>> {
     accept.split(',').find_map(|clause| {
         let mut parts = clause.split(';').map(str::trim);
         let media_type = parts.next()?;
         if matches!(media_type, "" | "*/*" | "text/*" | "text/plain") {
-            return Some(Wanted::Text);
+            return Some(Format::Text);
         }
         let parameter = |name: &str| parts.clone().find_map(|part| part.strip_prefix(name));
         let version = parameter("v=").filter(|version| VERSIONS.contains(version))?;
         let is_known = [JSON, YAML].contains(&media_type) && parameter("g=")? == GROUP && parameter("as=")? == kind;
-        is_known.then_some(Wanted::Object { media_type, version })
+        is_known.then_some(Format::Object { media_type, version })
     })
 }
 
@@ -93,13 +93,13 @@ mod tests {
     #[test]
     fn objects_are_asked_for_by_kind_and_version() {
         let check =
-            |accept: &str, expected: Option<Wanted<'_>>| assert_eq!(wanted(accept, "Flagz"), expected, "{accept}");
-        check("", Some(Wanted::Text));
-        check("application/json, */*", Some(Wanted::Text));
+            |accept: &str, expected: Option<Format<'_>>| assert_eq!(negotiate(accept, "Flagz"), expected, "{accept}");
+        check("", Some(Format::Text));
+        check("application/json, */*", Some(Format::Text));
         check("application/json", None);
         check("application/json;g=config.k8s.io;v=v1;as=Flagz", None);
         check("application/json;g=config.k8s.io;v=v1beta1;as=Statusz", None);
-        let object = Wanted::Object { media_type: YAML, version: "v1alpha1" };
+        let object = Format::Object { media_type: YAML, version: "v1alpha1" };
         check("application/yaml; as=Flagz; v=v1alpha1; g=config.k8s.io, text/plain", Some(object));
     }
 }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 const FULL_FRAME: usize = 16 << 10;
-const MAX_WAITING: usize = 128 << 10;
+const MAX_BUFFERED_BYTES: usize = 128 << 10;
 
 thread_local! {
     /// Set when the connection being polled has deferred a flush.
@@ -49,7 +49,7 @@ impl<S> Batched<S> {
         let session = stream.get_mut().1;
         let batches = (session.alpn_protocol() != Some(b"h2")).then_some(false);
         if batches.is_none() {
-            session.set_buffer_limit(Some(MAX_WAITING + 2 * FULL_FRAME));
+            session.set_buffer_limit(Some(MAX_BUFFERED_BYTES + 2 * FULL_FRAME));
         }
         Self { stream, batches, waiting: 0, has_grown: false }
     }
@@ -63,7 +63,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
     ) -> Poll<io::Result<usize>> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         let batches = *self.batches.get_or_insert_with(|| !parts.iter().any(|part| part.starts_with(b"HTTP/")));
-        self.has_grown = batches && self.waiting + length <= MAX_WAITING;
+        self.has_grown = batches && self.waiting + length <= MAX_BUFFERED_BYTES;
         if self.has_grown {
             let taken = self.stream.get_mut().1.writer().write_vectored(parts)?;
             self.waiting += taken;

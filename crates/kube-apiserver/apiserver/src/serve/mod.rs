@@ -1,4 +1,4 @@
-//! Accepting connections: TLS with a client certificate when there is one, HTTP/1.1 or HTTP/2 by ALPN, draining.
+//! Accepts TLS connections, serves HTTP/1.1 or HTTP/2 on them, and drains them at shutdown.
 
 mod batch;
 mod coarse_timer;
@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_auth::authn::{Certified, expired, x509};
+use apiserver_auth::authn::{CertIdentity, expired, x509};
 use apiserver_model::http::{reply, stall};
 use apiserver_model::user::User;
 use apiserver_request::connections::{Caller, Callers};
@@ -58,8 +58,8 @@ const MAX_CONNECTIONS: usize = 16_384;
 const MAX_PENDING_RESETS: usize = 4_096;
 /// The limit on unsent bytes in a socket. By default Linux buffers megabytes and accepts more only when a third has
 /// been sent, so a slow reader would look like a stalled one.
-const MAX_UNSENT: u32 = 128 << 10;
-const MAX_HEADERS: u32 = 1 << 20;
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
+const MAX_HEADER_BYTES: u32 = 1 << 20;
 /// The most headers in HTTP/1.1, which every `exec` uses. Front proxies and impersonating clients send one per group.
 const MAX_HEADER_LINES: usize = 1024;
 /// The pause after a failed accept, which usually means that file descriptors have run out.
@@ -137,16 +137,16 @@ async fn accept(
                 });
                 let connection = setup.await;
                 if let Some(connection) = connection {
-                    stall::bounded(connection).await;
+                    stall::abort_on_stall(connection).await;
                 }
             };
             let dismissible = caller.clone();
             tokio::select! {
                 () = served => {}
-                () = Signal::new(async move { dismissible.dismissed().await }) => {}
+                () = Signal::new(async move { dismissible.wait_for_close().await }) => {}
             }
         });
-        tokio::spawn(async move { host.preauth.receive(whole, || asker.has_asked()).await });
+        tokio::spawn(async move { host.preauth.receive(whole, || asker.has_request()).await });
     }
     drop(listener);
     drained.await;
@@ -168,7 +168,7 @@ async fn handshake(
 ) -> Option<TlsStream<Socket>> {
     // Disable Nagle's algorithm, so that the small frames of a watch are sent at once.
     let tuned =
-        stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT));
+        stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES));
     tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "failed to set socket options"));
     let socket = preauth.socket(stream, peer.ip().to_canonical());
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()?;
@@ -177,7 +177,7 @@ async fn handshake(
 
 /// The client of a connection, and its certificate.
 struct Peer {
-    shown: PeerCertificates,
+    presented: PeerCertificates,
     user: Option<User>,
     host: Option<HostCertificate>,
     /// The same certificate, when it may be a front proxy's.
@@ -186,26 +186,27 @@ struct Peer {
 
 impl Peer {
     fn new(chain: &Chain, certificates: Option<&[CertificateDer<'_>]>) -> Self {
-        let shown = PeerCertificates::new(chain.clients.clone(), certificates);
-        let as_proxy = chain.front_proxies.as_ref().and_then(|proxies| proxies.shown(certificates));
-        let user = shown.certificate().and_then(x509::user);
-        let host = user.as_ref().zip(shown.certificate()).and_then(|(user, der)| HostCertificate::new(&user.name, der));
-        Self { user, host, shown, as_proxy }
+        let presented = PeerCertificates::new(chain.clients.clone(), certificates);
+        let as_proxy = chain.front_proxies.as_ref().and_then(|proxies| proxies.proxy_certificate(certificates));
+        let user = presented.certificate().and_then(x509::user);
+        let host =
+            user.as_ref().zip(presented.certificate()).and_then(|(user, der)| HostCertificate::new(&user.name, der));
+        Self { user, host, presented, as_proxy }
     }
 
     async fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
         let may_ask =
             chain.api.config.flags.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
-        let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?);
+        let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.presented.expired_at()?);
         Box::pin(expired::confirmed_node(&*chain.api, user, expired_at)).await
     }
 
     /// Checks the certificate for each request, because a connection can outlive it or its CA.
-    fn certified(&self) -> Certified<'_> {
+    fn certified(&self) -> CertIdentity<'_> {
         match &self.user {
-            Some(user) if self.shown.is_trusted() => Certified::User(user),
-            Some(_) => Certified::Refused,
-            None => Certified::Absent,
+            Some(user) if self.presented.is_trusted() => CertIdentity::User(user),
+            Some(_) => CertIdentity::Refused,
+            None => CertIdentity::Absent,
         }
     }
 }
@@ -233,7 +234,7 @@ fn early_response(
     } else {
         return None;
     };
-    Some(head.body(reply::at_once(body.into())).expect("the headers are constant"))
+    Some(head.body(reply::full_body(body.into())).expect("the headers are constant"))
 }
 
 /// Returns the future that serves a connection. When `closing` is cancelled, it finishes open requests and closes.
@@ -255,11 +256,11 @@ async fn connection(
     let streams = Streams::new(chain.preauth.main_runtime.clone());
     let mut builder = Builder::new(streams.clone());
     let client = caller.clone();
-    let idle_timer = IdleTimer::new(move || client.is_known());
+    let idle_timer = IdleTimer::new(move || client.is_authenticated());
     let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (chain, peer, caller, queues) = (chain.clone(), peer.clone(), caller.clone(), queues.clone());
-        caller.note_request();
+        caller.record_request();
         let is_http2 = request.version() == http::Version::HTTP_2;
         if is_late || is_http2 && rand::random_bool(chain.api.config.flags.goaway_chance) {
             by_chance.cancel();
@@ -268,7 +269,7 @@ async fn connection(
         Box::pin(async move {
             preauth::wait_for_main_runtime().await;
             if let Some(refusal) = daemon::framing::refusal(&request) {
-                return Ok(refusal.map(reply::at_once));
+                return Ok(refusal.map(reply::full_body));
             }
             let browser_headers = &chain.api.config.flags.browser_headers;
             let origin = browser_headers.allowed_origin(request.headers());
@@ -277,14 +278,14 @@ async fn connection(
                 return Ok(response);
             }
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
-            let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
+            let named = proxies.and_then(|(proxies, presented)| proxies.user(presented, request.headers()));
             let named = if named.is_some() { named } else { peer.expired_node(&chain, request.uri().path()).await };
-            let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
+            let certified = named.as_ref().map_or_else(|| peer.certified(), CertIdentity::User);
             // Any client can present an expired certificate, so only trusted ones count in the expiry metric.
-            if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
+            if let (CertIdentity::User(_), Some(left)) = (certified, peer.presented.seconds_left()) {
                 chain.api.metrics.access.certificate(left);
             }
-            let host = peer.host.as_ref().filter(|_| matches!(certified, Certified::User(_)));
+            let host = peer.host.as_ref().filter(|_| matches!(certified, CertIdentity::User(_)));
             let received = Instant::now();
             // Only verified certificates wait here, so unauthenticated clients cannot lengthen the queues.
             if host.is_some() && pacing::applies_to(request.method(), request.uri()) {
@@ -296,8 +297,8 @@ async fn connection(
             let mut response = Box::pin(chain.serve(request, caller.clone(), certificate, received)).await;
             browser_headers.add(response.headers_mut(), origin);
             // Permitted anonymous requests are not throttled.
-            if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
-                Box::pin(chain.preauth.before_refusing(caller.address)).await;
+            if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_authenticated() {
+                Box::pin(chain.preauth.throttle_rejection(caller.address)).await;
             }
             if is_http2 {
                 hpack::exclude_unique_values(response.headers_mut(), jiff::Timestamp::now());
@@ -310,7 +311,7 @@ async fn connection(
         .http2()
         .timer(CoarseTimer)
         .max_concurrent_streams(max_streams)
-        .max_header_list_size(MAX_HEADERS)
+        .max_header_list_size(MAX_HEADER_BYTES)
         .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
         .max_local_error_reset_streams(MAX_PENDING_RESETS)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);

@@ -27,11 +27,11 @@ impl Pacer {
             // After a timeout, the filter chain refuses it.
             let _ = tokio::time::timeout(STARTUP_WAIT, caches.wait_loaded()).await;
         }
-        self.turn().await;
+        self.wait_for_turn().await;
     }
 
     /// The permit is released before the request runs, so a slow request delays no other.
-    async fn turn(&self) {
+    async fn wait_for_turn(&self) {
         let _permit = self.0.acquire().await;
         tokio::task::yield_now().await;
     }
@@ -63,7 +63,7 @@ mod tests {
         let shared = Arc::new((Pacer::new(), AtomicUsize::new(0)));
         let storm =
             tokio::task::JoinSet::from_iter(std::iter::repeat_n(shared.clone(), STORM).map(|shared| async move {
-                shared.0.turn().await;
+                shared.0.wait_for_turn().await;
                 shared.1.fetch_add(1, Ordering::Relaxed);
             }));
         let write = tokio::spawn(async move {

@@ -101,7 +101,7 @@ impl Streams {
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Streams {
     fn execute(&self, stream: F) {
-        let (mut stream, inbox) = (stall::bounded(stream).boxed(), self.inbox.clone());
+        let (mut stream, inbox) = (stall::abort_on_stall(stream).boxed(), self.inbox.clone());
         self.runtime.spawn(async move {
             let is_watch = std::future::poll_fn(|cx| match detect_idle_watch(|| stream.poll_unpin(cx)) {
                 (Poll::Ready(()), _) => Poll::Ready(false),
@@ -141,7 +141,7 @@ impl Driver {
         for _ in 0..BATCH {
             let Some(index) = self.inbox.0.lock().woken_watches.pop_front() else { return false };
             let (slot, waker) = &mut self.watches[index];
-            // A swap, to see the writes of a thread that found the flag set.
+            // `swap` rather than `store`, to acquire the writes of a thread that found the flag set.
             waker.is_queued.swap(false, Ordering::AcqRel);
             let waker = Waker::from(waker.clone());
             slot.take_if(|watch| {
@@ -194,7 +194,7 @@ impl Drop for Driver {
 
 #[cfg(test)]
 mod tests {
-    use apiserver_request::connections::note_idle_watch;
+    use apiserver_request::connections::report_idle_watch;
     use futures::future::pending;
     use hyper::rt::Executor as _;
     use tokio::sync::oneshot;
@@ -212,7 +212,7 @@ mod tests {
         let (report, reported) = oneshot::channel();
         streams.execute(async move {
             if is_watch {
-                note_idle_watch();
+                report_idle_watch();
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
             body.await;

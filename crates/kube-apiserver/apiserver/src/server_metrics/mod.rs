@@ -9,13 +9,13 @@ use api::table::{Resource, Table};
 use apiserver_admission::metrics::AdmissionMetrics;
 use apiserver_admission::metrics::pod_security::PodSecurityMetrics;
 use apiserver_auth::metrics::AuthMetrics;
-use apiserver_model::metrics::{Counters, Gauges, Histograms, histograms, plain, register_client_requests};
+use apiserver_model::metrics::{Counters, Gauges, Histograms, family, histograms, register_client_requests};
 use apiserver_request::flow_control::metrics::FlowMetrics;
 
 use self::requests::Requests;
 
 /// The latency buckets of requests to this server and to the store.
-const SECONDS: &[f64] = &[
+const LATENCY_BUCKETS: &[f64] = &[
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
     45.0, 60.0,
 ];
@@ -46,15 +46,15 @@ impl Metrics {
                 "etcd_request_duration_seconds",
                 "Latency of etcd write requests in seconds",
                 ["operation", "group", "resource"],
-                SECONDS,
+                LATENCY_BUCKETS,
             ),
-            store_size: plain(
+            store_size: family(
                 r,
                 "apiserver_storage_size_bytes",
                 "Size of the etcd database in bytes",
                 ["storage_cluster_id"],
             ),
-            unavailable: plain(
+            unavailable: family(
                 r,
                 // The registry adds the suffix again. Without it, this is the name of a gauge in `state_collector`.
                 "aggregator_unavailable_apiservice_total".trim_end_matches("_total"),
@@ -65,7 +65,7 @@ impl Metrics {
     }
 
     /// Removes the series of the resources that only the `old` table has.
-    pub(crate) fn forget_deleted(&self, old: &Table, new: &Table) {
+    pub(crate) fn remove_deleted_resources(&self, old: &Table, new: &Table) {
         let is_kept = |row: &Resource| new.by_plural(&row.group, &row.version, &row.plural).is_some();
         let mut gone: HashSet<_> =
             old.rows().iter().filter(|row| !is_kept(row)).map(|row| (&*row.group, &*row.plural)).collect();
@@ -73,13 +73,13 @@ impl Metrics {
             // Another version may still be served.
             new.rows().iter().for_each(|row| _ = gone.remove(&(&*row.group, &*row.plural)));
             let is_gone = |group: &str, resource: &str| gone.contains(&(group, resource));
-            self.requests.forget(&is_gone);
-            self.store.forget(&is_gone);
+            self.requests.remove_resources(&is_gone);
+            self.store.remove_resources(&is_gone);
         }
     }
 
-    pub fn stored(&self, operation: &'static str, row: &Resource, begun: Instant) {
-        self.store.of([operation.into(), row.group.clone(), row.plural.clone()]).observe(begun.elapsed().as_secs_f64());
+    pub fn record_store_write(&self, operation: &'static str, row: &Resource, start: Instant) {
+        self.store.of([operation.into(), row.group.clone(), row.plural.clone()]).observe(start.elapsed().as_secs_f64());
     }
 
     /// Records the sizes of all stores, starting with the main one.

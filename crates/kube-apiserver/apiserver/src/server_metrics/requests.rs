@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use api::table::{Resource, Sub, Text};
 use apiserver_model::http::info::RequestInfo;
-use apiserver_model::metrics::{Counters, GaugeGuard, Gauges, Histograms, histograms, plain};
+use apiserver_model::metrics::{Counters, GaugeGuard, Gauges, Histograms, family, histograms};
 use apiserver_request::request::Request;
 use http::{Method, StatusCode};
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::SECONDS;
+use super::LATENCY_BUCKETS;
 
-const SERIES: [&str; 7] = ["component", "group", "version", "resource", "subresource", "scope", "verb"];
-const BYTES: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
+const LABELS: [&str; 7] = ["component", "group", "version", "resource", "subresource", "scope", "verb"];
+const SIZE_BUCKETS: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 /// The non-resource paths that have their own series.
 const PATHS: [&str; 7] = ["/healthz", "/livez", "/readyz", "/metrics", "/version", "/openapi/v2", "/openapi/v3"];
 
 /// The labels of a request. Unknown resources and methods get no series of their own, because clients can make them up.
 pub struct Series {
-    /// In the order of `SERIES`.
+    /// In the order of `LABELS`.
     values: [Text; 7],
     is_dry_run: bool,
     /// Set for a deprecated API: the release that removes it, or empty if none is planned.
@@ -54,7 +54,7 @@ impl Series {
         &self.values[6]
     }
 
-    fn and<const N: usize, const ALL: usize>(&self, more: [Text; N]) -> [Text; ALL] {
+    fn values_with<const N: usize, const ALL: usize>(&self, more: [Text; N]) -> [Text; ALL] {
         joined(self.values.clone(), more)
     }
 }
@@ -91,7 +91,7 @@ fn method(method: &Method) -> &'static str {
 
 pub struct Requests {
     answered: Counters<9>,
-    ended: Counters<8>,
+    terminations: Counters<8>,
     duration: Histograms<8>,
     own_duration: Histograms<7>,
     sizes: Histograms<7>,
@@ -102,55 +102,61 @@ pub struct Requests {
 
 impl Requests {
     pub(super) fn register(r: &mut Registry) -> Self {
-        let (help, names) = ("Request latency in seconds, until the response starts", joined(SERIES, ["dry_run"]));
-        let duration = histograms(r, "apiserver_request_duration_seconds", help, names, SECONDS);
+        let (help, names) = ("Request latency in seconds, until the response starts", joined(LABELS, ["dry_run"]));
+        let duration = histograms(r, "apiserver_request_duration_seconds", help, names, LATENCY_BUCKETS);
         let help = "Request latency in seconds, excluding time in flow control queues and admission webhooks";
-        let own_duration = histograms(r, "apiserver_request_sli_duration_seconds", help, SERIES, &SECONDS[2..]);
-        let (help, names) = ("Number of requests terminated by load shedding or timeout", joined(SERIES, ["code"]));
-        let ended = plain(r, "apiserver_request_terminations", help, names);
+        let own_duration = histograms(r, "apiserver_request_sli_duration_seconds", help, LABELS, &LATENCY_BUCKETS[2..]);
+        let (help, names) = ("Number of requests terminated by load shedding or timeout", joined(LABELS, ["code"]));
+        let terminations = family(r, "apiserver_request_terminations", help, names);
         let names = ["group", "version", "resource", "subresource", "removed_release"];
         let deprecated =
-            plain(r, "apiserver_requested_deprecated_apis", "Deprecated APIs that have been requested", names);
+            family(r, "apiserver_requested_deprecated_apis", "Deprecated APIs that have been requested", names);
         let help = "Number of requests in flight, excluding long-running requests";
         Self {
-            inflight: plain(r, "apiserver_current_inflight_requests", help, ["request_kind"]),
-            answered: plain(
+            inflight: family(r, "apiserver_current_inflight_requests", help, ["request_kind"]),
+            answered: family(
                 r,
                 "apiserver_request",
                 "Number of API requests served",
-                joined(SERIES, ["dry_run", "code"]),
+                joined(LABELS, ["dry_run", "code"]),
             ),
-            sizes: histograms(r, "apiserver_response_sizes", "Response size of read requests in bytes", SERIES, BYTES),
-            long_running: plain(
+            sizes: histograms(
+                r,
+                "apiserver_response_sizes",
+                "Response size of read requests in bytes",
+                LABELS,
+                SIZE_BUCKETS,
+            ),
+            long_running: family(
                 r,
                 "apiserver_longrunning_requests",
                 "Number of open watches, log requests and streams",
-                SERIES,
+                LABELS,
             ),
-            ended,
+            terminations,
             duration,
             own_duration,
             deprecated,
         }
     }
 
-    pub(super) fn forget(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
-        self.answered.forget(is_gone);
-        self.ended.forget(is_gone);
-        self.duration.forget(is_gone);
-        self.own_duration.forget(is_gone);
-        self.sizes.forget(is_gone);
-        self.long_running.forget(is_gone);
-        self.deprecated.forget(is_gone);
+    pub(super) fn remove_resources(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
+        self.answered.remove_resources(is_gone);
+        self.terminations.remove_resources(is_gone);
+        self.duration.remove_resources(is_gone);
+        self.own_duration.remove_resources(is_gone);
+        self.sizes.remove_resources(is_gone);
+        self.long_running.remove_resources(is_gone);
+        self.deprecated.remove_resources(is_gone);
     }
 
     /// Records a finished request. `waited` is the part of `took` that was spent in flow control queues and webhooks.
-    pub fn answered(&self, series: &Series, code: StatusCode, took: Duration, waited: Duration) {
+    pub fn record_response(&self, series: &Series, code: StatusCode, took: Duration, waited: Duration) {
         let dry_run = || Text::from(if series.is_dry_run { "All" } else { "" });
-        self.answered.of(series.and([dry_run(), code.as_str().to_owned().into()])).inc();
+        self.answered.of(series.values_with([dry_run(), code.as_str().to_owned().into()])).inc();
         if series.verb() != "WATCH" {
-            self.duration.of(series.and([dry_run()])).observe(took.as_secs_f64());
-            self.own_duration.of(series.and([])).observe(took.saturating_sub(waited).as_secs_f64());
+            self.duration.of(series.values_with([dry_run()])).observe(took.as_secs_f64());
+            self.own_duration.of(series.values_with([])).observe(took.saturating_sub(waited).as_secs_f64());
         }
         if let Some(release) = &series.removed_release {
             let [_, group, version, resource, subresource, ..] = series.values.clone();
@@ -160,12 +166,12 @@ impl Requests {
 
     /// Counts a request that the server has rejected or ended to protect itself.
     pub fn terminated(&self, series: &Series, code: u16) {
-        self.ended.of(series.and([code.to_string().into()])).inc();
+        self.terminations.of(series.values_with([code.to_string().into()])).inc();
     }
 
     /// Returns the recorder of the response size, if the request is a read.
     pub fn size(&self, series: &Series) -> Option<Size> {
-        matches!(series.verb(), "GET" | "LIST").then(|| Size { of: self.sizes.of(series.and([])), bytes: 0 })
+        matches!(series.verb(), "GET" | "LIST").then(|| Size { of: self.sizes.of(series.values_with([])), bytes: 0 })
     }
 
     /// Counts an in-flight request until the guard is dropped. Long-running requests are counted separately.
@@ -176,7 +182,7 @@ impl Requests {
 
     /// Counts a long-running request until the guard is dropped.
     pub fn long_running(&self, series: &Series) -> GaugeGuard {
-        GaugeGuard::new(self.long_running.of(series.and([])))
+        GaugeGuard::new(self.long_running.of(series.values_with([])))
     }
 }
 

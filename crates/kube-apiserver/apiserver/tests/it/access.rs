@@ -73,9 +73,9 @@ async fn a_token_in_a_secret_lives_as_long_as_the_secret() {
         "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "t"},
         "type": "kubernetes.io/service-account-token", "stringData": {"token": text},
     });
-    let (code, refusal) = c.post(SECRETS, &secret).await;
+    let (code, error) = c.post(SECRETS, &secret).await;
     let why = "metadata.annotations[kubernetes.io/service-account.name]: Required value";
-    assert!(code == 422 && refusal["message"].as_str().is_some_and(|m| m.contains(why)), "{refusal}");
+    assert!(code == 422 && error["message"].as_str().is_some_and(|m| m.contains(why)), "{error}");
     let bearer = h.bearer(&text);
     let reviews = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     assert_eq!(bearer.post(reviews, &json!({})).await.0, 401, "no Secret carries it");

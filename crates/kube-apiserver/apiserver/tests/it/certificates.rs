@@ -48,19 +48,19 @@ async fn a_request_is_its_creators_and_decided_by_those_who_may() {
     let (code, made) = jane.post(REQUESTS, &request("a", "example.com/signer", "people")).await;
     assert_eq!((code, &made["spec"]["username"]), (201, &json!("jane")), "{made}");
     assert_eq!(made["spec"]["groups"], json!(["system:authenticated"]));
-    let (code, refusal) = jane.patch(&format!("{REQUESTS}/a/approval"), "merge", &decided("Approved")).await;
+    let (code, error) = jane.patch(&format!("{REQUESTS}/a/approval"), "merge", &decided("Approved")).await;
     let why = "user not permitted to approve requests with signerName \\\"example.com/signer\\\"".replace('\\', "");
-    assert!(code == 403 && refusal["message"].as_str().is_some_and(|m| m.contains(&why)), "{refusal}");
+    assert!(code == 403 && error["message"].as_str().is_some_and(|m| m.contains(&why)), "{error}");
     let (code, approved) = c.patch(&format!("{REQUESTS}/a/approval"), "merge", &decided("Approved")).await;
     assert_eq!((code, &approved["status"]["conditions"][0]["type"]), (200, &json!("Approved")), "{approved}");
     assert!(approved["status"]["conditions"][0]["lastUpdateTime"].is_string());
-    let (code, refusal) = c.patch(&format!("{REQUESTS}/a/status"), "merge", &decided("Denied")).await;
-    assert_eq!(code, 422, "{refusal}");
+    let (code, error) = c.patch(&format!("{REQUESTS}/a/status"), "merge", &decided("Denied")).await;
+    assert_eq!(code, 422, "{error}");
 
     let masters = request("b", "kubernetes.io/kube-apiserver-client", "system:masters");
-    let (code, refusal) = c.post(REQUESTS, &masters).await;
+    let (code, error) = c.post(REQUESTS, &masters).await;
     let why = "use of kubernetes.io/kube-apiserver-client signer with system:masters group is not allowed";
-    assert!(code == 403 && refusal["message"].as_str().is_some_and(|m| m.contains(why)), "{refusal}");
+    assert!(code == 403 && error["message"].as_str().is_some_and(|m| m.contains(why)), "{error}");
 
     let (_, listed) = c.get(&format!("{REQUESTS}?fieldSelector=spec.signerName=example.com/signer")).await;
     assert_eq!(listed["items"].as_array().map(Vec::len), Some(1), "{listed}");

@@ -49,8 +49,8 @@ async fn a_newer_pod_field_survives_every_write_and_is_validated() {
     admin.post("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "a"}})).await;
 
     sent["spec"]["volumes"] = volumes(0o2000);
-    let (code, refusal) = admin.post(PODS, &sent).await;
-    assert_eq!((code, &refusal["details"]["causes"][0]["field"]), (422, &json!("spec.volumes[0].emptyDir.mode")));
+    let (code, error) = admin.post(PODS, &sent).await;
+    assert_eq!((code, &error["details"]["causes"][0]["field"]), (422, &json!("spec.volumes[0].emptyDir.mode")));
     sent["spec"]["volumes"] = volumes(0o700);
     let (code, dropped) = off.admin().post(&format!("{PODS}?dryRun=All&fieldValidation=Strict"), &sent).await;
     assert_eq!((code, mode(&dropped)), (201, Value::Null));

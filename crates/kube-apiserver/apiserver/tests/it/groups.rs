@@ -40,8 +40,8 @@ async fn switched_on_they_are_checked_and_held() {
         (json!({"basic": {}, "gang": {"minCount": 1}}), "spec.schedulingPolicy"),
         (json!({"gang": {"minCount": -1}}), "spec.schedulingPolicy.gang.minCount"),
     ] {
-        let (code, refusal) = c.post(GROUPS, &group(policy)).await;
-        assert_eq!((code, &refusal["details"]["causes"][0]["field"]), (422, &json!(field)), "{refusal}");
+        let (code, error) = c.post(GROUPS, &group(policy)).await;
+        assert_eq!((code, &error["details"]["causes"][0]["field"]), (422, &json!(field)), "{error}");
     }
     let (_, made) = c.post(GROUPS, &group(json!({"gang": {"minCount": 2}}))).await;
     assert_eq!(made["metadata"]["finalizers"], json!(["scheduling.k8s.io/podgroup-protection"]));

@@ -107,7 +107,7 @@ async fn an_etcd_user_limited_to_the_prefix_on_a_unix_socket() -> anyhow::Result
         assert_eq!(list["items"][index]["metadata"]["name"], "b", "{list}");
     }
     // Events use etcd leases, and node ports use a lock key.
-    h.api.services.note_servers(2);
+    h.api.services.set_server_count(2);
     for (resource, mut object) in [
         ("events", json!({"involvedObject": {"namespace": "default"}})),
         ("services", json!({"spec": {"type": "NodePort", "ports": [{"port": 80}]}})),

@@ -48,8 +48,8 @@ async fn an_apply_with_a_key_twice() {
         let body = b"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {k: u, k: v}".to_vec();
         c.exchange(Method::PATCH, &path, &[("content-type", "application/apply-patch+yaml")], body).await
     };
-    let refusal = send("Strict").await.2.to_string();
-    assert!(refusal.contains("error strict decoding YAML: error converting YAML to JSON: yaml: "), "{refusal}");
+    let error = send("Strict").await.2.to_string();
+    assert!(error.contains("error strict decoding YAML: error converting YAML to JSON: yaml: "), "{error}");
     assert_eq!(send("Warn").await.1["warning"], r#"299 - "line 4: key \"k\" already set in map""#);
 }
 

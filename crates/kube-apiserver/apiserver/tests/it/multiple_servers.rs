@@ -84,7 +84,7 @@ async fn resources_that_only_a_peer_serves_are_proxied() {
 async fn renewing_an_announcement_does_not_write() {
     let h = Harness::start().await;
     let announce = async |value| {
-        h.api.store.announce("/server", value, std::time::Duration::from_secs(60)).await.expect("announced");
+        h.api.store.put_with_ttl("/server", value, std::time::Duration::from_secs(60)).await.expect("announced");
         h.api.store.get("/server").await.expect("readable").0.expect("present").revision
     };
     let first = announce("a").await;

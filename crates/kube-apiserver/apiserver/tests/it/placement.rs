@@ -84,11 +84,11 @@ fn cpu(list: &str, amount: &str) -> Value {
     json!({list: [{"name": list[..1], "resources": {"requests": {"cpu": amount}}}]})
 }
 
-/// `refusal` is the expected error, or empty for success.
-async fn check_resize(c: &Client, spec: Value, refusal: &str) -> Value {
+/// `error` is the expected error, or empty for success.
+async fn check_resize(c: &Client, spec: Value, error: &str) -> Value {
     let (code, answer) = c.patch(&format!("{PODS}/p/resize"), "strategic-merge", &json!({"spec": spec})).await;
-    assert_eq!(code, if refusal.is_empty() { 200 } else { 403 }, "{answer}");
-    assert!(answer["message"].as_str().unwrap_or_default().ends_with(refusal), "{answer}");
+    assert_eq!(code, if error.is_empty() { 200 } else { 403 }, "{answer}");
+    assert!(answer["message"].as_str().unwrap_or_default().ends_with(error), "{answer}");
     answer
 }
 

@@ -280,8 +280,8 @@ async fn the_most_verbose_log_quotes_no_secret() {
     assert_eq!(client.post(SECRETS, &secret(json!({"word": "sesame"}))).await.0, 201);
 
     let slip = json!({"metadata": {"labels": {"version": 2}}});
-    let (_, refusal) = client.send(Method::PATCH, &one, "application/merge-patch+json", slip.to_string().into()).await;
-    assert!(refusal.to_string().contains("c2VzYW1l"), "who asks is told all: {refusal}");
+    let (_, error) = client.send(Method::PATCH, &one, "application/merge-patch+json", slip.to_string().into()).await;
+    assert!(error.to_string().contains("c2VzYW1l"), "who asks is told all: {error}");
     let slip = secret(json!({"word": "sesame", "port": 5432})).to_string();
     assert_eq!(client.send(Method::POST, SECRETS, "application/json", slip.into()).await.0, 400);
 

@@ -129,7 +129,7 @@ async fn clients_are_sent_elsewhere_and_served_until_then() {
     }
     assert!((1..2_000).contains(&answered), "{answered}");
 
-    h.api.leaving.cancel();
+    h.api.shutdown_requested.cancel();
     let c = h.admin();
     assert_eq!((c.get("/readyz").await.0, c.get("/livez").await.0), (500, 200));
     for query in ["", "&timeoutSeconds=-1"] {

@@ -49,7 +49,7 @@ pub fn contents(kinds: &Kinds, files: &[File]) -> anyhow::Result<Contents> {
     let mut loader = Loader { kinds, main: Objects::new(), bindings: Objects::new() };
     for file in files {
         let add = |documents: Vec<Value>| documents.iter().try_for_each(|document| loader.add(&file.path, document));
-        file.documents().and_then(add).with_context(|| loading(&file.path))?;
+        file.documents().and_then(add).with_context(|| error_context(&file.path))?;
     }
     let mut contents = Contents::default();
     match kinds.plugin {
@@ -60,7 +60,7 @@ pub fn contents(kinds: &Kinds, files: &[File]) -> anyhow::Result<Contents> {
     Ok(contents)
 }
 
-fn loading(path: &Path) -> String {
+fn error_context(path: &Path) -> String {
     format!("error loading {}", path.display())
 }
 
@@ -101,7 +101,7 @@ impl<'a> Loader<'a> {
             log_ineffective_rules(&self.kinds.main, &configuration);
             // The fields of a validating webhook are a subset of those of a mutating one.
             let webhooks = Option::<Vec<MutatingWebhook>>::deserialize(&configuration["webhooks"]);
-            let webhooks = webhooks.with_context(|| loading(path))?;
+            let webhooks = webhooks.with_context(|| error_context(path))?;
             all.extend(webhooks.into_iter().flatten().map(|webhook| (name.clone(), webhook)));
         }
         Ok(all)
@@ -111,19 +111,19 @@ impl<'a> Loader<'a> {
     fn policies<R: PolicyKind>(self) -> anyhow::Result<Vec<Bound<R>>> {
         let mut bound: BTreeMap<String, Vec<Binding>> = BTreeMap::new();
         for (name, (path, binding)) in self.bindings {
-            let (policy, binding) = R::binding(serde_json::from_value(binding).with_context(|| loading(path))?);
+            let (policy, binding) = R::binding(serde_json::from_value(binding).with_context(|| error_context(path))?);
             ensure!(
                 self.main.contains_key(&policy),
                 "{}: binding {name:?} references policy {policy:?} which does not exist in the manifest directory",
-                loading(path)
+                error_context(path)
             );
             bound.entry(policy).or_default().push(binding);
         }
         let mut all = Vec::new();
         for (name, (path, policy)) in self.main {
-            let policy = Arc::new(R::policy(serde_json::from_value(policy).with_context(|| loading(path))?));
+            let policy = Arc::new(R::policy(serde_json::from_value(policy).with_context(|| error_context(path))?));
             if let Err(error) = &policy.body {
-                bail!("{}: failed to compile policy {name:?}: {error}", loading(path));
+                bail!("{}: failed to compile policy {name:?}: {error}", error_context(path));
             }
             all.extend(bound.remove(&name).map(|bindings| Bound { policy, bindings, is_static: true }));
         }

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use apiserver_model::identity;
-use apiserver_model::metrics::{Counters, Labelled, plain, sha256};
+use apiserver_model::metrics::{Counters, Labelled, family, sha256};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -24,8 +24,8 @@ impl ReloadMetrics {
         registry.register(name("last_config_info"), "Hash of the admission manifests in use", hashes.clone());
         Self {
             server: sha256(identity::own_name().as_bytes()),
-            reloads: plain(registry, &name("automatic_reloads"), "Number of loads of admission manifests", labels),
-            last_reload: plain(
+            reloads: family(registry, &name("automatic_reloads"), "Number of loads of admission manifests", labels),
+            last_reload: family(
                 registry,
                 &name("automatic_reload_last_timestamp_seconds"),
                 "Unix time of the last load of admission manifests",

@@ -27,7 +27,7 @@ use crate::config::{AdmissionFlags, PluginName};
 /// How often a directory is read without a notification, which finds changes behind symbolic links.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay after a notification, so that the steps in which an editor replaces a file are one change.
-const SETTLE_TIME: Duration = Duration::from_millis(100);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 
 /// The manifest directories of all enabled plugins. The default has none.
 #[derive(Default)]
@@ -129,7 +129,7 @@ impl Manifests {
                 cannot_watch(&error);
                 watch = None;
             }
-            tokio::time::sleep(SETTLE_TIME).await;
+            tokio::time::sleep(DEBOUNCE_DELAY).await;
         }
     }
 }

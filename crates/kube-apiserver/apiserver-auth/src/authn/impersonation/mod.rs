@@ -30,21 +30,21 @@ pub async fn apply(
     metrics: &AuthMetrics,
     request: &Request,
 ) -> Result<Option<(User, Option<&'static str>)>, ApiError> {
-    let Some(wanted) = wanted(&request.headers)? else { return Ok(None) };
-    let (attempts, begun) = (&metrics.impersonations, Instant::now());
-    let mut refusals = Vec::new();
+    let Some(wanted) = requested_user(&request.headers)? else { return Ok(None) };
+    let (attempts, start) = (&metrics.impersonations, Instant::now());
+    let mut denials = Vec::new();
     for mode in Mode::all(&request.user, &wanted) {
         match Box::pin(allows(authorizer, metrics, request, mode, &wanted)).await {
             Ok(()) => {
-                attempts.note(mode.label(), true, begun);
-                return Ok(Some((complete(mode.identity(wanted)), mode.name())));
+                attempts.record(mode.label(), true, start);
+                return Ok(Some((with_implied_groups(mode.identity(wanted)), mode.name())));
             }
-            Err(refusal) => refusals.push(refusal),
+            Err(error) => denials.push(error),
         }
     }
-    attempts.note("", false, begun);
+    attempts.record("", false, start);
     // Report the mode that passed the most checks, which is most likely the one that the user was meant to have.
-    let furthest = refusals.into_iter().min_by_key(|(passed, _)| Reverse(*passed));
+    let furthest = denials.into_iter().min_by_key(|(passed, _)| Reverse(*passed));
     Err(furthest.expect("the unconstrained mode is always tried").1)
 }
 
@@ -59,31 +59,37 @@ async fn allows(
     let requester = mode.requester(&request.user);
     let (mut wildcards, mut covered) = (mode.wildcards(wanted), Vec::new());
     for (passed, step) in mode.steps(wanted, &request.info).into_iter().enumerate() {
-        let asked = step.map_err(|refusal| (passed, refusal))?;
+        let asked = step.map_err(|error| (passed, error))?;
         // The verb keeps a request for a resource named `groups` apart from an impersonated group.
         let covers = |wildcard: &Attributes| (&wildcard.verb, &wildcard.resource) == (&asked.verb, &asked.resource);
         if let Some(wildcard) = wildcards.iter().position(covers).map(|at| wildcards.remove(at))
-            && ask(authorizer, metrics, mode, &requester, &wildcard).await.allowed
+            && check(authorizer, metrics, mode, &requester, &wildcard).await.allowed
         {
             covered.push(wildcard);
         }
         if !covered.iter().any(covers) {
-            let decision = ask(authorizer, metrics, mode, &requester, &asked).await;
-            decision.enforce(&request.user, &asked).map_err(|refusal| (passed, refusal))?;
+            let decision = check(authorizer, metrics, mode, &requester, &asked).await;
+            decision.enforce(&request.user, &asked).map_err(|error| (passed, error))?;
         }
     }
     Ok(())
 }
 
 /// Runs and counts one authorization check.
-async fn ask(authorizer: &Authorizer, metrics: &AuthMetrics, mode: Mode, user: &User, asked: &Attributes) -> Decision {
-    let begun = Instant::now();
-    let decision = authorizer.ask(user, asked).await;
-    metrics.impersonation_checks.note(mode.label(), decision.allowed, begun);
+async fn check(
+    authorizer: &Authorizer,
+    metrics: &AuthMetrics,
+    mode: Mode,
+    user: &User,
+    asked: &Attributes,
+) -> Decision {
+    let start = Instant::now();
+    let decision = authorizer.decide_async(user, asked).await;
+    metrics.impersonation_checks.record(mode.label(), decision.allowed, start);
     decision
 }
 
-fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
+fn requested_user(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
     let text = |name: &str| headers.get(name).map(header_text).unwrap_or_default();
     let groups = headers.get_all(GROUP).iter().map(header_text).collect();
     let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -116,7 +122,7 @@ fn go_syntax(User { name, uid, groups, extra }: &User) -> String {
 }
 
 /// Returns the namespace and name of a ServiceAccount user.
-fn account(user: &str) -> Option<(&str, &str)> {
+fn parse_service_account(user: &str) -> Option<(&str, &str)> {
     let parts = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':');
     parts.filter(|(namespace, name)| {
         names::dns_1123_label(namespace).is_empty() && names::dns_1123_subdomain(name).is_empty()
@@ -124,8 +130,8 @@ fn account(user: &str) -> Option<(&str, &str)> {
 }
 
 /// Adds the groups that the identity implies.
-fn complete(mut user: User) -> User {
-    let account = account(&user.name);
+fn with_implied_groups(mut user: User) -> User {
+    let account = parse_service_account(&user.name);
     if let Some((namespace, _)) = account.filter(|_| user.groups.is_empty()) {
         user.groups = service_account_groups(namespace);
     }
@@ -148,37 +154,40 @@ mod tests {
     }
 
     #[test]
-    fn every_part_is_asked_for() {
+    fn every_part_of_the_identity_is_authorized() {
         let mut headers = HeaderMap::new();
         headers.insert(USER, HeaderValue::from_static("system:serviceaccount:ns:sa"));
         headers.append(GROUP, HeaderValue::from_static("g1"));
         headers.append(GROUP, HeaderValue::from_static("g2"));
         headers.append("impersonate-extra-scopes%2fa", HeaderValue::from_static("x"));
-        let wanted = wanted(&headers).expect("a user").expect("impersonates");
+        let wanted = requested_user(&headers).expect("a user").expect("impersonates");
         let asked: Vec<String> = asked(&wanted)
             .iter()
             .map(|a| format!("{}/{} {} {}", a.resource, a.subresource, a.namespace, a.name))
             .collect();
         assert_eq!(asked, ["serviceaccounts/ ns sa", "groups/  g1", "groups/  g2", "userextras/scopes/a  x"]);
-        assert_eq!(complete(wanted).groups, ["g1", "g2", AUTHENTICATED]);
+        assert_eq!(with_implied_groups(wanted).groups, ["g1", "g2", AUTHENTICATED]);
     }
 
     #[test]
     fn a_group_without_a_user_is_refused() {
         let mut headers = HeaderMap::new();
-        assert!(wanted(&headers).expect("none").is_none());
+        assert!(requested_user(&headers).expect("none").is_none());
         headers.insert(GROUP, HeaderValue::from_static("g"));
-        assert!(wanted(&headers).is_err());
+        assert!(requested_user(&headers).is_err());
         headers.insert(USER, HeaderValue::from_bytes("jürgen".as_bytes()).expect("a value"));
-        assert_eq!(wanted(&headers).expect("a user").expect("impersonates").name, "jürgen");
+        assert_eq!(requested_user(&headers).expect("a user").expect("impersonates").name, "jürgen");
     }
 
     #[test]
-    fn nobody_is_more_than_was_asked_for() {
+    fn only_implied_groups_are_added() {
         let user =
             User { name: format!("{SERVICE_ACCOUNT}a:b:c"), groups: vec![UNAUTHENTICATED.into()], ..User::default() };
         assert_eq!(asked(&user)[0].resource, "users");
-        assert_eq!(complete(user).groups, [UNAUTHENTICATED]);
-        assert_eq!([account("system:serviceaccount:A_:b"), account("system:serviceaccount:a:B_")], [None, None]);
+        assert_eq!(with_implied_groups(user).groups, [UNAUTHENTICATED]);
+        assert_eq!(
+            [parse_service_account("system:serviceaccount:A_:b"), parse_service_account("system:serviceaccount:a:B_")],
+            [None, None]
+        );
     }
 }

@@ -9,11 +9,11 @@ use apiserver_model::authz::Attributes;
 use apiserver_model::http::info::RequestInfo;
 use apiserver_model::user::{MASTERS, User};
 
-use super::account;
+use super::parse_service_account;
 
 const AUTHENTICATION: &str = "authentication.k8s.io";
 /// From this many groups or extra values on, permission for the name `*` covers all of them, as upstream.
-const MANY: usize = 4;
+const WILDCARD_THRESHOLD: usize = 4;
 /// Lists the keys of the requester's extras in the `associated-node` mode.
 const ASSOCIATED_NODE_KEYS: &str = "authentication.kubernetes.io/associated-node-keys";
 
@@ -35,7 +35,7 @@ impl Mode {
     /// Returns the modes in which `user` could impersonate `wanted`, the narrowest first.
     pub fn all(user: &User, wanted: &User) -> impl Iterator<Item = Self> + use<> {
         let is_bare = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
-        let (node, is_account) = (node(&wanted.name), account(&wanted.name).is_some());
+        let (node, is_account) = (node(&wanted.name), parse_service_account(&wanted.name).is_some());
         let modes = [
             (Self::AssociatedNode, is_bare && node.is_some() && node == user.associated_node()),
             (Self::ArbitraryNode, is_bare && node.is_some()),
@@ -53,7 +53,7 @@ impl Mode {
         };
         let request = Attributes { verb: format!("impersonate-on:{mode}:{}", info.verb), ..Attributes::from(info) };
         let parts = self.parts(wanted, &format!("impersonate:{mode}"), AUTHENTICATION);
-        std::iter::once(Ok(request)).chain(parts.into_iter().map(constrained)).collect()
+        std::iter::once(Ok(request)).chain(parts.into_iter().map(check_constrained)).collect()
     }
 
     /// Returns the checks that, if allowed, replace the steps about the same resource.
@@ -63,8 +63,8 @@ impl Mode {
             subresource: subresource.to_owned(),
             ..Attributes::resource(&format!("impersonate:{mode}"), AUTHENTICATION, resource, "", "*").in_version("v1")
         };
-        let groups = (wanted.groups.len() >= MANY).then(|| all("groups", ""));
-        let extras = (wanted.extra.values().flatten().count() >= MANY).then(|| all("userextras", "*"));
+        let groups = (wanted.groups.len() >= WILDCARD_THRESHOLD).then(|| all("groups", ""));
+        let extras = (wanted.extra.values().flatten().count() >= WILDCARD_THRESHOLD).then(|| all("userextras", "*"));
         groups.into_iter().chain(extras).collect()
     }
 
@@ -105,23 +105,23 @@ impl Mode {
     /// Returns one check for each part of the identity. `group` is the API group of the `users` and `groups` resources.
     fn parts(self, wanted: &User, verb: &str, group: &str) -> Vec<Attributes> {
         let ask = |group: &str, resource: &str, name: &str| Attributes::resource(verb, group, resource, "", name);
-        let mut asked = vec![match (self, node(&wanted.name), account(&wanted.name)) {
+        let mut checks = vec![match (self, node(&wanted.name), parse_service_account(&wanted.name)) {
             // The permission is for the requester's own node, whatever its name is.
             (Self::AssociatedNode, ..) => ask(group, "nodes", "*"),
             (Self::ArbitraryNode, Some(node), _) => ask(group, "nodes", node),
             (.., Some((namespace, name))) => Attributes::resource(verb, group, "serviceaccounts", namespace, name),
             _ => ask(group, "users", &wanted.name),
         }];
-        asked.extend(wanted.groups.iter().map(|name| ask(group, "groups", name)));
+        checks.extend(wanted.groups.iter().map(|name| ask(group, "groups", name)));
         if !wanted.uid.is_empty() {
-            asked.push(ask(AUTHENTICATION, "uids", &wanted.uid));
+            checks.push(ask(AUTHENTICATION, "uids", &wanted.uid));
         }
         for (key, values) in &wanted.extra {
             let extra =
                 |value: &String| Attributes { subresource: key.clone(), ..ask(AUTHENTICATION, "userextras", value) };
-            asked.extend(values.iter().map(extra));
+            checks.extend(values.iter().map(extra));
         }
-        asked.into_iter().map(|part| part.in_version("v1")).collect()
+        checks.into_iter().map(|part| part.in_version("v1")).collect()
     }
 }
 
@@ -130,7 +130,7 @@ fn node(user: &str) -> Option<&str> {
 }
 
 /// Rejects identities that no constrained mode may impersonate.
-fn constrained(part: Attributes) -> Step {
+fn check_constrained(part: Attributes) -> Step {
     let what = match (part.resource.as_str(), part.name.as_str()) {
         ("groups", "") => "the empty string group",
         ("groups", MASTERS) => "the system:masters group",

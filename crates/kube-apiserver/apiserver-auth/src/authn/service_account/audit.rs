@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::{Claims, Error, MAX_TOKEN, Tokens, legacy_token};
+use super::{Claims, Error, MAX_TOKEN_BYTES, Tokens, legacy_token};
 
 /// The name of an annotation below `authentication.k8s.io/`, and its value.
 type Annotation = (&'static str, String);
@@ -10,16 +10,16 @@ type Annotation = (&'static str, String);
 impl Tokens {
     /// Returns the annotations of a request with this token. A token that this cluster did not sign has none.
     pub(in crate::authn) fn audit_annotations(&self, token: &str) -> Vec<Annotation> {
-        if token.len() > MAX_TOKEN {
+        if token.len() > MAX_TOKEN_BYTES {
             return Vec::new();
         }
         let keys = self.keys.load();
-        if legacy_token::is_claimed(token) {
+        if legacy_token::has_legacy_issuer(token) {
             let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()]);
-            let claims = keys.known_legacy.get_or(token, verify);
+            let claims = keys.verified_legacy.get_or(token, verify);
             return claims.map(|claims| self.legacy_annotations(&claims, token)).unwrap_or_default();
         }
-        let claims = keys.known.get_or(token, || keys.verify::<Claims>(token, &self.issuers));
+        let claims = keys.verified.get_or(token, || keys.verify::<Claims>(token, &self.issuers));
         claims.ok().and_then(|claims| stale(&claims, Timestamp::now())).into_iter().collect()
     }
 

@@ -48,7 +48,7 @@ impl ExternalSigner {
     }
 
     /// Fetches the keys again if none has this ID.
-    pub async fn look_up(&self, kid: &str) {
+    pub async fn fetch_if_unknown(&self, kid: &str) {
         if self.keys.load().verifying.iter().all(|key| key.kid != kid) {
             let (waiter, fetched) = oneshot::channel();
             drop(self.waiters.try_send(waiter));
@@ -68,7 +68,7 @@ impl ExternalSigner {
         let SignResponse { header, signature } = response.context("while signing jwt")?;
         let kid = validate_header(&header).context("while validating header")?;
         ensure!(!signature.is_empty(), "empty signature returned");
-        self.look_up(&kid).await;
+        self.fetch_if_unknown(&kid).await;
         ensure!(
             self.keys.load().verifying.iter().all(|key| key.kid != kid || key.is_published),
             "while validating header: key used for signing JWT (kid: {kid}) is excluded from OIDC discovery docs"
@@ -104,7 +104,7 @@ impl Fetcher {
         self.client.fetches.of([code(&result)]).inc();
         let response = result?;
         if response.keys != self.last {
-            self.keys.store(Arc::new(KeySet::new(response.keys.iter().filter_map(usable).collect())));
+            self.keys.store(Arc::new(KeySet::new(response.keys.iter().filter_map(supported_key).collect())));
             self.last = response.keys;
         }
         self.client.fetched_at.set(jiff::Timestamp::now().as_second());
@@ -114,8 +114,8 @@ impl Fetcher {
 }
 
 /// An unsupported key is skipped. Rejecting the whole response would keep withdrawn keys trusted.
-fn usable(key: &Key) -> Option<VerifyingKey> {
-    let Some(parsed) = keys::with_id(&key.der, key.id.clone()) else {
+fn supported_key(key: &Key) -> Option<VerifyingKey> {
+    let Some(parsed) = keys::parse_public_key(&key.der, key.id.clone()) else {
         tracing::error!(kid = key.id, "ignoring a key of the external signer that is not {}", keys::SUPPORTED);
         return None;
     };

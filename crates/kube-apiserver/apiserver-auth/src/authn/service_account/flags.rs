@@ -35,10 +35,10 @@ pub struct Flags {
     #[arg(long = "api-audiences", value_delimiter = ',')]
     pub(super) audiences: Vec<String>,
     /// JWKS URL published in ServiceAccount issuer discovery. Defaults to a URL on this API server
-    #[arg(long = "service-account-jwks-uri", value_parser = https)]
+    #[arg(long = "service-account-jwks-uri", value_parser = parse_https_url)]
     pub jwks_uri: Option<String>,
     /// Maximum lifetime of a requested ServiceAccount token; longer requests are reduced to it. 0 means no limit
-    #[arg(long = "service-account-max-token-expiration", default_value = "0", value_parser = longest)]
+    #[arg(long = "service-account-max-token-expiration", default_value = "0", value_parser = parse_max_expiration)]
     longest_seconds: i64,
     /// Keep automatically mounted ServiceAccount tokens valid for up to a year while their pod exists, for clients that
     /// never reload the token
@@ -61,8 +61,8 @@ impl Flags {
         Ok(())
     }
 
-    pub fn granted_seconds(&self, asked: i64) -> i64 {
-        asked.min(self.longest_seconds)
+    pub fn granted_seconds(&self, requested: i64) -> i64 {
+        requested.min(self.longest_seconds)
     }
 
     /// Returns the real lifetime of a pod's API token, if it is longer than the one reported to the kubelet.
@@ -71,14 +71,14 @@ impl Flags {
     }
 }
 
-fn https(text: &str) -> Result<String, &'static str> {
+fn parse_https_url(text: &str) -> Result<String, &'static str> {
     let is_secure = text.parse::<http::Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
     // Upstream checks only the scheme, so it accepts a URL without a host.
     let is_secure = is_secure || text.starts_with("https:///");
     is_secure.then(|| text.to_owned()).ok_or("must be an https URL")
 }
 
-fn longest(text: &str) -> Result<i64, String> {
+fn parse_max_expiration(text: &str) -> Result<i64, String> {
     match duration(text).map_err(|error| error.to_string())? {
         Duration::ZERO => Ok(i64::MAX),
         life if (3600..=1 << 32).contains(&life.as_secs()) => Ok(life.as_secs().cast_signed()),

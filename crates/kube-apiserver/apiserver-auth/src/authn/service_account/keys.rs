@@ -24,14 +24,14 @@ pub struct SigningKey {
 }
 
 /// Returns the supported keys of these files, each once. Every file must have at least one.
-pub fn verifying(files: &[PathBuf]) -> anyhow::Result<Vec<VerifyingKey>> {
+pub fn load_verifying_keys(files: &[PathBuf]) -> anyhow::Result<Vec<VerifyingKey>> {
     let mut all: Vec<VerifyingKey> = Vec::new();
     for file in files {
         let found = pki::key::public(&read(file)?).unwrap_or_default();
         let keys = Vec::from_iter(
-            found.iter().filter_map(|der| with_id(der, BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(der)))),
+            found.iter().filter_map(|der| parse_public_key(der, BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(der)))),
         );
-        ensure!(!keys.is_empty(), unusable(file));
+        ensure!(!keys.is_empty(), unusable_key_message(file));
         for key in keys {
             if all.iter().all(|other| other.kid != key.kid) {
                 all.push(key);
@@ -42,9 +42,9 @@ pub fn verifying(files: &[PathBuf]) -> anyhow::Result<Vec<VerifyingKey>> {
 }
 
 /// Loads the signing key, with the ID of its public key among `verifying`.
-pub fn signing(file: &Path, verifying: &[VerifyingKey]) -> anyhow::Result<SigningKey> {
-    let key = jws::SigningKey::from_pem(&read(file)?).with_context(|| unusable(file))?;
-    let probe = key.sign(None, b"{}").with_context(|| unusable(file))?;
+pub fn load_signing_key(file: &Path, verifying: &[VerifyingKey]) -> anyhow::Result<SigningKey> {
+    let key = jws::SigningKey::from_pem(&read(file)?).with_context(|| unusable_key_message(file))?;
+    let probe = key.sign(None, b"{}").with_context(|| unusable_key_message(file))?;
     let paired = verifying
         .iter()
         .find(|public| public.key.verify(&probe).is_some())
@@ -52,11 +52,11 @@ pub fn signing(file: &Path, verifying: &[VerifyingKey]) -> anyhow::Result<Signin
     Ok(SigningKey { kid: paired.kid.clone(), key })
 }
 
-fn unusable(file: &Path) -> String {
+fn unusable_key_message(file: &Path) -> String {
     format!("{}: expected a PEM-encoded {SUPPORTED} key", file.display())
 }
 
 /// Parses a DER-encoded `SubjectPublicKeyInfo`. Returns `None` if its type is not supported.
-pub fn with_id(der: &[u8], kid: String) -> Option<VerifyingKey> {
+pub fn parse_public_key(der: &[u8], kid: String) -> Option<VerifyingKey> {
     Some(VerifyingKey { kid, key: jws::VerifyingKey::from_der(der)?, is_published: true })
 }

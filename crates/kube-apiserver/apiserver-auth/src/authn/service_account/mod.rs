@@ -37,9 +37,9 @@ pub(super) const PREFIX: &str = "system:serviceaccount:";
 /// The allowed clock skew.
 const LEEWAY_SECONDS: u64 = 60;
 /// The most cached verified tokens. The cache is cleared when it exceeds this.
-const MAX_KNOWN: usize = 4096;
+const MAX_CACHED_TOKENS: usize = 4096;
 /// Longer than any token that we or upstream make.
-pub(super) const MAX_TOKEN: usize = 16 << 10;
+pub(super) const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -92,13 +92,13 @@ enum Signer {
 /// The public keys and the tokens verified with them. Replacing both together revokes the tokens of a removed key.
 struct KeySet {
     verifying: Vec<VerifyingKey>,
-    known: VerifiedTokens<Claims>,
-    known_legacy: VerifiedTokens<legacy_token::Claims>,
+    verified: VerifiedTokens<Claims>,
+    verified_legacy: VerifiedTokens<legacy_token::Claims>,
 }
 
 impl KeySet {
     fn new(verifying: Vec<VerifyingKey>) -> Self {
-        Self { verifying, known: VerifiedTokens::new(), known_legacy: VerifiedTokens::new() }
+        Self { verifying, verified: VerifiedTokens::new(), verified_legacy: VerifiedTokens::new() }
     }
 
     fn published(&self) -> impl Iterator<Item = &VerifyingKey> {
@@ -167,11 +167,11 @@ impl<C: Clone> VerifiedTokens<C> {
             return Ok(claims.clone());
         }
         let claims = verify()?;
-        let mut known = self.0.lock();
-        if known.len() >= MAX_KNOWN {
-            known.clear();
+        let mut verified = self.0.lock();
+        if verified.len() >= MAX_CACHED_TOKENS {
+            verified.clear();
         }
-        known.insert(digest, claims.clone());
+        verified.insert(digest, claims.clone());
         Ok(claims)
     }
 }
@@ -224,9 +224,9 @@ pub struct Authenticated {
 impl Tokens {
     /// Loads the key files.
     fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
-        let verifying = keys::verifying(&flags.key_files)?;
+        let verifying = keys::load_verifying_keys(&flags.key_files)?;
         let file = flags.signing_key_file.as_deref().context("--service-account-signing-key-file is required")?;
-        let signer = Signer::Local(Arc::new(ArcSwap::from_pointee(keys::signing(file, &verifying)?)));
+        let signer = Signer::Local(Arc::new(ArcSwap::from_pointee(keys::load_signing_key(file, &verifying)?)));
         Ok(Self::new(flags, signer, Arc::new(ArcSwap::from_pointee(KeySet::new(verifying))), caches, metrics))
     }
 
@@ -234,7 +234,7 @@ impl Tokens {
     /// the lifetimes in `flags` to its limit.
     pub async fn connect(flags: &mut Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
         let Some(socket) = &flags.signing_endpoint else {
-            return Self::load(flags, caches, metrics).inspect(|tokens| tokens.follow_key_files(flags));
+            return Self::load(flags, caches, metrics).inspect(|tokens| tokens.watch_key_files(flags));
         };
         let signer = ExternalSigner::connect(socket, metrics).await;
         let signer = signer.with_context(|| format!("--service-account-signing-endpoint={socket}"))?;
@@ -243,7 +243,7 @@ impl Tokens {
         Ok(Self::new(flags, Signer::External(signer), keys, caches, metrics))
     }
 
-    fn follow_key_files(&self, flags: &Flags) {
+    fn watch_key_files(&self, flags: &Flags) {
         if let (Signer::Local(key), Some(file)) = (&self.signer, &flags.signing_key_file) {
             let reloader = reload::Reloader {
                 key_files: flags.key_files.clone(),
@@ -337,25 +337,26 @@ impl Tokens {
     /// Returns the current keys, after asking the external signer for an unknown key that one of our tokens names.
     async fn keys_for(&self, token: &str) -> Arc<KeySet> {
         if let Signer::External(signer) = &self.signer
-            && issuer::named_by(token).is_some_and(|name| self.issuers.contains(&name) || name == legacy_token::ISSUER)
+            && issuer::unverified_issuer(token)
+                .is_some_and(|name| self.issuers.contains(&name) || name == legacy_token::ISSUER)
             && let Some(kid) = key_id(token)
         {
-            signer.look_up(&kid).await;
+            signer.fetch_if_unknown(&kid).await;
         }
         self.keys.load_full()
     }
 
     /// Authenticates a token for any of `audiences`, or for the API server's own if that is empty.
     pub async fn authenticate(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
-        if token.len() > MAX_TOKEN {
+        if token.len() > MAX_TOKEN_BYTES {
             return Err(Error::Foreign);
         }
-        if legacy_token::is_claimed(token) {
+        if legacy_token::has_legacy_issuer(token) {
             return self.authenticate_legacy(token, audiences).await;
         }
         let keys = self.keys_for(token).await;
         let verify = || keys.verify::<Claims>(token, &self.issuers);
-        let claims = keys.known.get_or(token, verify)?;
+        let claims = keys.verified.get_or(token, verify)?;
         if claims.exp.saturating_add(LEEWAY_SECONDS.cast_signed()) < Timestamp::now().as_second() {
             return Err(Error::Expired);
         }
@@ -365,7 +366,7 @@ impl Tokens {
         if !claims.sub.starts_with(PREFIX) {
             return Err(Error::Foreign);
         }
-        let audiences = self.common(&claims.aud, audiences)?;
+        let audiences = self.matching_audiences(&claims.aud, audiences)?;
         if self.check_bound(&claims).is_err() {
             // The bound object may be newer than the cache.
             drop(self.caches.fresh().await);
@@ -381,8 +382,8 @@ impl Tokens {
     async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         let keys = self.keys_for(token).await;
         let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()]);
-        let claims = keys.known_legacy.get_or(token, verify)?;
-        let audiences = self.common(&self.audiences, audiences)?;
+        let claims = keys.verified_legacy.get_or(token, verify)?;
+        let audiences = self.matching_audiences(&self.audiences, audiences)?;
         if self.check_legacy(&claims, token).is_err() {
             drop(self.caches.fresh().await);
             self.check_legacy(&claims, token)?;
@@ -411,7 +412,7 @@ impl Tokens {
     }
 
     /// Returns the token's audiences that are also `wanted`.
-    pub(super) fn common(&self, given: &[String], wanted: &[String]) -> Result<Vec<String>, Error> {
+    pub(super) fn matching_audiences(&self, given: &[String], wanted: &[String]) -> Result<Vec<String>, Error> {
         let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
         let common = intersection(wanted, given);
         if common.is_empty() {
@@ -442,7 +443,7 @@ impl Tokens {
     fn check(&self, path: &str, key: &str, wanted: &Ref) -> Result<(), Error> {
         let cache: Option<&Arc<Cache>> = self.caches.get(path);
         match cache.and_then(|c| c.get(key)) {
-            Some(found) if *found.uid == *wanted.uid && !is_overdue(&found, Timestamp::now()) => Ok(()),
+            Some(found) if *found.uid == *wanted.uid && !is_past_deletion_grace(&found, Timestamp::now()) => Ok(()),
             _ if path != "serviceaccounts" => Err(Error::Invalidated),
             _ => Err(Error::Gone(format!("{path} {key} ({})", wanted.uid))),
         }
@@ -464,10 +465,10 @@ fn quoted(all: &[String]) -> String {
 }
 
 /// Returns whether the object was deleted more than a minute ago, and remains only because of finalizers.
-fn is_overdue(entry: &Entry, now: Timestamp) -> bool {
+fn is_past_deletion_grace(entry: &Entry, now: Timestamp) -> bool {
     const GRACE_SECONDS: i64 = 60;
     let deleted =
-        entry.mentions("deletionTimestamp").then(|| api::meta::deletion_timestamp(&entry.outline())).flatten();
+        entry.body_contains("deletionTimestamp").then(|| api::meta::deletion_timestamp(&entry.outline())).flatten();
     deleted.is_some_and(|deleted| now.duration_since(deleted).as_secs() > GRACE_SECONDS)
 }
 
@@ -505,11 +506,11 @@ mod tests {
 
     #[test]
     fn a_signature_is_verified_once_and_a_refusal_is_not_kept() {
-        let known = VerifiedTokens::new();
-        assert!(known.get_or("a", || Err(Error::Foreign)).is_err());
-        assert_eq!(known.get_or("a", || Ok(1)).expect("verified"), 1);
-        assert_eq!(known.get_or("a", || unreachable!("it is known")).expect("known"), 1);
-        assert_eq!(known.get_or("b", || Ok(2)).expect("verified"), 2);
+        let verified = VerifiedTokens::new();
+        assert!(verified.get_or("a", || Err(Error::Foreign)).is_err());
+        assert_eq!(verified.get_or("a", || Ok(1)).expect("verified"), 1);
+        assert_eq!(verified.get_or("a", || unreachable!("it is known")).expect("known"), 1);
+        assert_eq!(verified.get_or("b", || Ok(2)).expect("verified"), 2);
     }
 
     #[test]
@@ -518,7 +519,7 @@ mod tests {
         let stored = br#"{"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}}"#;
         let (entry, _) = Entry::decode(&kind, object::EventType::Added, "a/b", stored, 1).expect("JSON");
         assert_eq!(
-            [59, 61].map(|second| is_overdue(&entry, Timestamp::from_second(second).expect("a time"))),
+            [59, 61].map(|second| is_past_deletion_grace(&entry, Timestamp::from_second(second).expect("a time"))),
             [false, true]
         );
     }

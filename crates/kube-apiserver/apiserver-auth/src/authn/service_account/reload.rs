@@ -45,8 +45,8 @@ impl Reloader {
     }
 
     fn reload(&self, current: &ArcSwap<SigningKey>) -> anyhow::Result<()> {
-        let verifying = keys::verifying(&self.key_files)?;
-        let signing = keys::signing(&self.signing_key_file, &verifying)?;
+        let verifying = keys::load_verifying_keys(&self.key_files)?;
+        let signing = keys::load_signing_key(&self.signing_key_file, &verifying)?;
         if verifying.iter().map(|key| &key.kid).ne(self.verifying.load().verifying.iter().map(|key| &key.kid)) {
             tracing::info!(keys = verifying.len(), "reloaded ServiceAccount verification keys");
             self.verifying.store(Arc::new(KeySet::new(verifying)));

@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::time::{Duration, Instant};
 
 use api::table::Text;
-use apiserver_model::metrics::{Counters, Histograms, histograms, plain};
+use apiserver_model::metrics::{Counters, Histograms, family, histograms};
 use apiserver_model::unix_socket;
 use http::uri::PathAndQuery;
 use prometheus_client::metrics::gauge::Gauge;
@@ -81,8 +81,8 @@ impl Client {
         Self {
             channel: unix_socket::channel(unix_socket::path(socket)),
             durations: histograms(r, "request_duration_seconds", help, ["method", "code"], BUCKETS),
-            signatures: plain(r, "sign_request", "Number of attempts to sign a token", ["code"]),
-            fetches: plain(r, "fetch_keys_request", "Number of attempts to fetch the public keys", ["code"]),
+            signatures: family(r, "sign_request", "Number of attempts to sign a token", ["code"]),
+            fetches: family(r, "fetch_keys_request", "Number of attempts to fetch the public keys", ["code"]),
             fetched_at,
             data_timestamp,
         }

@@ -13,7 +13,7 @@ const RESOURCES: [(&str, char); 5] =
 const CONTAINER: Fields =
     Fields::Only(&[("env", Fields::Only(&[("valueFrom", Fields::All)])), ("envFrom", Fields::All)]);
 /// The node of a pod, and all fields that [`References::of`] reads.
-const NEEDED: Fields = Fields::Only(&[
+const POD_FIELDS: Fields = Fields::Only(&[
     ("metadata", Fields::Only(&[("name", Fields::All), ("annotations", Fields::Only(&[(MIRROR, Fields::All)]))])),
     (
         "spec",
@@ -31,10 +31,10 @@ const NEEDED: Fields = Fields::Only(&[
     ("status", Fields::Only(&[("resourceClaimStatuses", Fields::All), ("extendedResourceClaimStatus", Fields::All)])),
 ]);
 
-/// Decodes only the [`NEEDED`] fields of a pod. After a restart, every pod in the cluster is read.
+/// Decodes only the [`POD_FIELDS`] fields of a pod. After a restart, every pod in the cluster is read.
 pub fn decode(pod: &Entry) -> Value {
     let mut json = Vec::new();
-    let pruned = skim::prune(&mut Skim::new(&pod.body), NEEDED, &mut json).ok();
+    let pruned = skim::prune(&mut Skim::new(&pod.body), POD_FIELDS, &mut json).ok();
     pruned.and_then(|()| serde_json::from_slice(&json).ok()).unwrap_or_else(|| pod.value())
 }
 
@@ -49,7 +49,7 @@ impl References {
             // No object has a slash in its name.
             visit(pod, |resource, name| {
                 let name = name.as_str().filter(|name| !name.is_empty() && !name.contains('/'));
-                all.extend(letter(resource).zip(name).map(|(letter, name)| format!("{letter}{name}")));
+                all.extend(resource_letter(resource).zip(name).map(|(letter, name)| format!("{letter}{name}")));
             });
         }
         all.sort_unstable();
@@ -58,16 +58,16 @@ impl References {
     }
 
     pub fn names(&self, resource: &str) -> impl Iterator<Item = &str> {
-        let letter = letter(resource);
+        let letter = resource_letter(resource);
         self.0.split('/').filter_map(move |reference| reference.strip_prefix(letter?))
     }
 }
 
-fn letter(resource: &str) -> Option<char> {
+fn resource_letter(resource: &str) -> Option<char> {
     RESOURCES.into_iter().find(|(name, _)| *name == resource).map(|(_, letter)| letter)
 }
 
-/// Calls `add` with the resource and the value of every field that can name an object. [`NEEDED`] must list each.
+/// Calls `add` with the resource and the value of every field that can name an object. [`POD_FIELDS`] must list each.
 fn visit(pod: &Value, mut add: impl FnMut(&str, &Value)) {
     let (spec, status) = (&pod["spec"], &pod["status"]);
     add("serviceaccounts", &spec["serviceAccountName"]);

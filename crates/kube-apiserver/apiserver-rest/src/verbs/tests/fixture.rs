@@ -213,13 +213,13 @@ impl AdmissionChain for CheckedChain<'_> {
         self.1.refund(charge)
     }
 
-    fn open_namespace<'a>(
+    fn active_namespace<'a>(
         &'a self,
         write: Write<'a>,
         new: &'a Value,
         fresh: bool,
     ) -> Verdict<'a, Option<(String, u64)>> {
-        self.1.open_namespace(write, new, fresh)
+        self.1.active_namespace(write, new, fresh)
     }
 
     fn delete<'a>(

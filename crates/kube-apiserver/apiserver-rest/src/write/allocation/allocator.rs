@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_given_once() {
+    fn every_number_is_allocated_once() {
         let mut numbers = Allocator::new(100, 611);
         let mut given: Vec<u32> = (0..512).map(|seed| numbers.next(seed * 7).expect("room")).collect();
         assert_eq!(numbers.next(0), Err(Error::Full));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_asked_for() {
+    fn specific_numbers_are_allocated() {
         let mut numbers = Allocator::new(10, 20);
         assert_eq!(numbers.take(15), Ok(()));
         assert_eq!(numbers.take(15), Err(Error::Taken));

@@ -78,7 +78,7 @@ fn address(range: IpNet, number: u128) -> IpAddr {
 /// Waits until the caches have this server's own writes, such as an added range or a released address.
 async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
     for path in ["servicecidrs", "ipaddresses"] {
-        api.caches().own_writes(api.cached(path)).await.map_err(Error::Api)?;
+        api.caches().wait_for_own_writes(api.cached(path)).await.map_err(Error::Api)?;
     }
     Ok(())
 }

@@ -48,19 +48,19 @@ struct Ports {
 #[derive(Default)]
 pub struct Allocated {
     taken: Vec<IpAddr>,
-    given_up: Vec<IpAddr>,
+    dropped_ips: Vec<IpAddr>,
     dry_run: bool,
     ports: Arc<Vec<u32>>,
-    ports_given_up: Vec<u32>,
+    dropped_ports: Vec<u32>,
     store_lock: Option<(NodePortLock, OwnedMutexGuard<Ports>)>,
 }
 
 impl Allocated {
     /// Releases what the Service no longer uses, depending on whether it was written.
-    pub async fn settle(mut self, api: &dyn WriteContext, service: &Value, outcome: Result<bool, &ApiError>) {
+    pub async fn finish(mut self, api: &dyn WriteContext, service: &Value, outcome: Result<bool, &ApiError>) {
         self.store_lock = None;
         if !self.dry_run {
-            let unused: &[u32] = if outcome == Ok(true) { &self.ports_given_up } else { &self.ports };
+            let unused: &[u32] = if outcome == Ok(true) { &self.dropped_ports } else { &self.ports };
             shared_ports::release(api, unused).await;
         }
         // The write may have succeeded although its response was lost. If that cannot be checked, leave it to the
@@ -71,7 +71,7 @@ impl Allocated {
             let Ok(live) = Box::pin(live).await else { return };
             self.taken.retain(|taken| live.iter().all(|live| !cluster_ips::of(&live.value).contains(taken)));
         }
-        cluster_ips::release(api, if outcome == Ok(true) && !self.dry_run { &self.given_up } else { &self.taken })
+        cluster_ips::release(api, if outcome == Ok(true) && !self.dry_run { &self.dropped_ips } else { &self.taken })
             .await;
     }
 }
@@ -82,7 +82,7 @@ impl ServiceAllocator {
         Self { families, range, ports: Arc::default(), is_shared: false.into() }
     }
 
-    pub fn note_servers(&self, running: usize) {
+    pub fn set_server_count(&self, running: usize) {
         self.is_shared.fetch_or(running > 1, Ordering::Relaxed);
     }
 
@@ -92,9 +92,11 @@ impl ServiceAllocator {
 
     /// Takes the store's lock if other servers are running.
     async fn lock(&self, api: &dyn WriteContext) -> Result<Option<NodePortLock>, ApiError> {
-        api.cached("services/specs").intact(|_| true, || ())?;
+        api.cached("services/specs").read_checked(|_| true, || ())?;
         let servers = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
-        self.note_servers(servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0));
+        self.set_server_count(
+            servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0),
+        );
         Ok(if self.is_shared() { Some(NodePortLock::take(api.store()).await?) } else { None })
     }
 
@@ -106,7 +108,7 @@ impl ServiceAllocator {
         api.caches().fresh().await?;
         let (mut before, mut pool) = (std::mem::take(known), Allocator::new(self.range.0.into(), self.range.1.into()));
         for entry in api.cached("services/specs").all() {
-            let read = || if entry.mentions("odePort") { ports_of(&entry.value()) } else { Vec::new() };
+            let read = || if entry.body_contains("odePort") { ports_of(&entry.value()) } else { Vec::new() };
             let same = before.remove_entry(&entry.key).filter(|(_, (revision, _))| *revision == entry.revision);
             let (key, held) = same.unwrap_or_else(|| (entry.key.clone(), (entry.revision, read())));
             for (number, error) in held.1.iter().filter_map(|number| Some((number, pool.take(*number).err()?))) {
@@ -143,7 +145,7 @@ impl ServiceAllocator {
             }
             allocate_ports(&mut pool, service, before, &mut taken, &mut errors);
             if !errors.is_empty() {
-                return Err(refused(service, &errors));
+                return Err(invalid_service(service, &errors));
             }
             allocate_health_check(&mut pool, &mut service["spec"], before, &mut taken).map_err(ApiError::internal)?;
             if dry_run {
@@ -186,13 +188,13 @@ impl ServiceAllocator {
             return Ok(allocated);
         }
         if let Err(error) = self.take(api, old, service, &mut allocated).await {
-            allocated.settle(api, service, Ok(false)).await;
+            allocated.finish(api, service, Ok(false)).await;
             return Err(error);
         }
-        allocated.given_up = old.map(cluster_ips::of).unwrap_or_default();
-        allocated.given_up.retain(|address| !cluster_ips::of(service).contains(address));
+        allocated.dropped_ips = old.map(cluster_ips::of).unwrap_or_default();
+        allocated.dropped_ips.retain(|address| !cluster_ips::of(service).contains(address));
         let kept = ports_of(service);
-        allocated.ports_given_up = old.into_iter().flat_map(ports_of).filter(|port| !kept.contains(port)).collect();
+        allocated.dropped_ports = old.into_iter().flat_map(ports_of).filter(|port| !kept.contains(port)).collect();
         Ok(allocated)
     }
 
@@ -204,7 +206,7 @@ impl ServiceAllocator {
         allocated: &mut Allocated,
     ) -> Result<(), ApiError> {
         let before = old.map(|old| &old["spec"]);
-        settle(service, before, &self.families)?;
+        apply_defaults(service, before, &self.families)?;
         allocate_addresses(api, old, service, allocated).await?;
         let is_unchanged = before.is_some_and(|before| *before == service["spec"]);
         let may_get = matches!(service["spec"]["type"].as_str(), Some("NodePort" | "LoadBalancer"));
@@ -225,7 +227,7 @@ impl ServiceAllocator {
     }
 }
 
-fn refused(service: &Value, errors: &ErrorList) -> ApiError {
+fn invalid_service(service: &Value, errors: &ErrorList) -> ApiError {
     ApiError::invalid("", "Service", meta::name(service), errors)
 }
 
@@ -242,7 +244,7 @@ async fn allocate_addresses(
     }
     let had = old.and_then(|old| old["spec"]["clusterIPs"].as_array()).map_or(&[][..], Vec::as_slice);
     let mut all = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
-    // A change of address is left for validation to refuse.
+    // A changed address is left for validation to reject.
     if !all.starts_with(had) {
         return Ok(());
     }
@@ -252,7 +254,7 @@ async fn allocate_addresses(
             Some(address) => cluster_ips::take(api, address, service, dry_run).await.map(|()| address),
             None => cluster_ips::next(api, family.as_str().unwrap_or_default(), rand::random(), service, dry_run).await,
         };
-        let address = taken.map_err(|error| unallocated(service, given, error))?;
+        let address = taken.map_err(|error| allocation_error(service, given, error))?;
         allocated.taken.extend((!dry_run).then_some(address));
         all.extend(given.is_none().then(|| address.to_string().into()));
     }
@@ -263,7 +265,7 @@ async fn allocate_addresses(
     Ok(())
 }
 
-fn unallocated(service: &Value, given: Option<IpAddr>, error: cluster_ips::Error) -> ApiError {
+fn allocation_error(service: &Value, given: Option<IpAddr>, error: cluster_ips::Error) -> ApiError {
     let why = match error {
         cluster_ips::Error::Api(error) => return error,
         cluster_ips::Error::Full => return ApiError::internal("failed to allocate a serviceIP: range is full"),
@@ -272,15 +274,16 @@ fn unallocated(service: &Value, given: Option<IpAddr>, error: cluster_ips::Error
     };
     let why = format!("failed to allocate IP {}: {why}", given.map(|given| given.to_string()).unwrap_or_default());
     let error = Error::invalid(&Path::new("spec.clusterIPs"), service["spec"]["clusterIPs"].clone(), &why);
-    refused(service, &ErrorList::from_iter([error]))
+    invalid_service(service, &ErrorList::from_iter([error]))
 }
 
 /// Sets the fields that depend on the Service's type and the cluster's IP families. The strategy has already handled
 /// what an update keeps or drops.
-fn settle(service: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), ApiError> {
+fn apply_defaults(service: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), ApiError> {
     let read = |spec: &Value| ServiceSpec::deserialize(spec).map_err(ApiError::internal);
     let mut spec = read(&service["spec"])?;
-    families::settle(&mut spec, old.map(read).transpose()?.as_ref(), served).map_err(|all| refused(service, &all))?;
+    families::settle(&mut spec, old.map(read).transpose()?.as_ref(), served)
+        .map_err(|all| invalid_service(service, &all))?;
     if spec.type_.as_deref() == Some("ExternalName") {
         // An ExternalName has no traffic policy. An invalid value is left for validation to reject.
         spec.internal_traffic_policy.take_if(|policy| policy == "Cluster" || policy == "Local");

@@ -111,8 +111,8 @@ impl Leaks {
 async fn used_ports(api: &dyn WriteContext, texts: &[String]) -> Result<BTreeSet<u32>, ApiError> {
     api.caches().fresh().await?;
     let cache = api.cached("services/specs");
-    let services = cache.intact(|_| true, || cache.all())?;
-    let candidates = services.into_iter().filter(|entry| texts.iter().any(|text| entry.mentions(text)));
+    let services = cache.read_checked(|_| true, || cache.all())?;
+    let candidates = services.into_iter().filter(|entry| texts.iter().any(|text| entry.body_contains(text)));
     Ok(candidates.flat_map(|entry| ports_of(&entry.value())).collect())
 }
 

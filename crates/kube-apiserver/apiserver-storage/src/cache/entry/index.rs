@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::strings::Strings;
-use super::{Entry, Forms, SmallForms};
+use super::{Encodings, Entry, SmallEncodings};
 
 /// Answers selectors, and rebuilds the entry without parsing its body.
 pub(in crate::cache) struct Index {
     labels: Option<Arc<Strings>>,
     /// The UID, then the selectable fields.
     values: Strings,
-    forms: Arc<SmallForms>,
+    encodings: Arc<SmallEncodings>,
 }
 
 /// Makes indexes. Consecutive objects, which in key order are often replicas, share equal labels.
@@ -28,7 +28,7 @@ impl Indexer {
             self.labels.clone_from(&entry.labels);
         }
         let values = Strings::new(std::iter::once(&entry.uid).chain(&entry.fields).map(|value| &**value));
-        Index { labels: self.labels.clone(), values, forms: entry.small_forms().clone() }
+        Index { labels: self.labels.clone(), values, encodings: entry.small_encodings().clone() }
     }
 }
 
@@ -51,7 +51,7 @@ impl Index {
             fields: values.collect(),
             body,
             is_outdated: false,
-            forms: Forms { small: self.forms.clone().into(), ..Forms::default() },
+            encodings: Encodings { small: self.encodings.clone().into(), ..Encodings::default() },
         }
     }
 }

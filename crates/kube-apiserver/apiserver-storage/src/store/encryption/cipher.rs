@@ -9,7 +9,7 @@ use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, U
 use ring::rand::{SecureRandom as _, SystemRandom};
 use zeroize::Zeroizing;
 
-const WRONG: &str = "wrong encryption key, or the stored value is corrupt";
+const DECRYPTION_FAILED: &str = "wrong encryption key, or the stored value is corrupt";
 
 pub enum Cipher {
     /// Authenticates the etcd key too, so a value cannot be moved to another object.
@@ -70,7 +70,7 @@ impl Cipher {
         }
     }
 
-    pub fn seal(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn encrypt(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {
         let nonce = random(self.nonce_length())?;
         let sealed = match self {
             Self::Gcm(key) => {
@@ -85,8 +85,8 @@ impl Cipher {
         Ok([nonce, sealed.ok_or("the value is too large to encrypt")?].concat())
     }
 
-    pub fn open(&self, store_key: &str, value: &[u8]) -> Result<Vec<u8>, String> {
-        let (nonce, sealed) = value.split_at_checked(self.nonce_length()).ok_or(WRONG)?;
+    pub fn decrypt(&self, store_key: &str, value: &[u8]) -> Result<Vec<u8>, String> {
+        let (nonce, sealed) = value.split_at_checked(self.nonce_length()).ok_or(DECRYPTION_FAILED)?;
         let plain = match self {
             Self::Gcm(key) => key
                 .open_in_place(gcm_nonce(nonce), Aad::from(store_key), &mut sealed.to_vec())
@@ -99,7 +99,7 @@ impl Cipher {
                 cbc.and_then(|cbc| cbc.decrypt_padded_vec::<Pkcs7>(sealed).ok()).filter(|plain| is_object(plain))
             }),
         };
-        plain.ok_or_else(|| WRONG.to_owned())
+        plain.ok_or_else(|| DECRYPTION_FAILED.to_owned())
     }
 }
 
@@ -117,19 +117,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_its_key_opens_a_value() {
+    fn only_its_key_decrypts_a_value() {
         for make in [Cipher::gcm, Cipher::secretbox, Cipher::cbc] {
             let [own, other] = [1, 2].map(|byte| make(&[byte; 32]).expect("a key"));
-            let sealed = own.seal("/k", br#"{"a":1}"#).expect("sealed");
-            assert_eq!(own.open("/k", &sealed).as_deref(), Ok(&br#"{"a":1}"#[..]));
+            let sealed = own.encrypt("/k", br#"{"a":1}"#).expect("sealed");
+            assert_eq!(own.decrypt("/k", &sealed).as_deref(), Ok(&br#"{"a":1}"#[..]));
             let message = protobuf::wrap("v1", "Secret", &[]);
-            assert_eq!(own.open("/k", &own.seal("/k", &message).expect("sealed")), Ok(message));
-            assert_ne!(sealed, own.seal("/k", br#"{"a":1}"#).expect("sealed"));
+            assert_eq!(own.decrypt("/k", &own.encrypt("/k", &message).expect("sealed")), Ok(message));
+            assert_ne!(sealed, own.encrypt("/k", br#"{"a":1}"#).expect("sealed"));
             assert!(
-                other.open("/k", &sealed).is_err() && own.open("/k", &sealed[..5]).is_err() && make(&[0; 5]).is_err()
+                other.decrypt("/k", &sealed).is_err()
+                    && own.decrypt("/k", &sealed[..5]).is_err()
+                    && make(&[0; 5]).is_err()
             );
         }
         let gcm = Cipher::gcm(&[1; 16]).expect("a key");
-        assert!(gcm.open("/other", &gcm.seal("/k", b"x").expect("sealed")).is_err());
+        assert!(gcm.decrypt("/other", &gcm.encrypt("/k", b"x").expect("sealed")).is_err());
     }
 }

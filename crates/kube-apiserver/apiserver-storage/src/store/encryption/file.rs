@@ -93,7 +93,7 @@ fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> 
     ensure!(!file.resources.is_empty(), "resources: at least one is required");
     let mut rules = Vec::new();
     for (nth, given) in file.resources.into_iter().enumerate() {
-        let next = rule(given, builtin).and_then(|next| unmasked(next, &rules));
+        let next = rule(given, builtin).and_then(|next| check_not_shadowed(next, &rules));
         rules.push(next.with_context(|| format!("resources[{nth}]"))?);
     }
     Ok(rules)
@@ -101,14 +101,14 @@ fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> 
 
 /// Removes possible keys from an error message, since a typo can make a key part of a field name. The shortest key has
 /// 22 base64 characters before its padding.
-fn without_keys(said: &str) -> String {
+fn without_keys(message: &str) -> String {
     let is_between = |sign: char| !sign.is_ascii_alphanumeric() && !"+/".contains(sign);
-    let words = said.split(is_between).filter(|word| word.len() >= 22);
-    words.fold(said.to_owned(), |said, word| said.replace(word, "..."))
+    let words = message.split(is_between).filter(|word| word.len() >= 22);
+    words.fold(message.to_owned(), |message, word| message.replace(word, "..."))
 }
 
 /// Rejects a rule that an earlier wildcard shadows, because its resources might then stay unencrypted.
-fn unmasked(next: Rule, earlier: &[Rule]) -> anyhow::Result<Rule> {
+fn check_not_shadowed(next: Rule, earlier: &[Rule]) -> anyhow::Result<Rule> {
     for (wide, _) in earlier.iter().flat_map(|rule| &rule.resources).filter(|(_, plural)| plural == "*") {
         if let Some((group, plural)) = next.resources.iter().find(|(group, _)| wide == "*" || wide == group) {
             let dot = if group.is_empty() && plural != "*" { "" } else { "." };
@@ -125,9 +125,9 @@ fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> 
     for (nth, provider) in given.providers.into_iter().enumerate() {
         let made = match provider {
             ProviderConfig::Identity {} => Ok(vec![(String::new(), Provider::Identity)]),
-            ProviderConfig::Aesgcm(keys) => local("aesgcm", keys, Cipher::gcm),
-            ProviderConfig::Aescbc(keys) => local("aescbc", keys, Cipher::cbc),
-            ProviderConfig::Secretbox(keys) => local("secretbox", keys, Cipher::secretbox),
+            ProviderConfig::Aesgcm(keys) => local_providers("aesgcm", keys, Cipher::gcm),
+            ProviderConfig::Aescbc(keys) => local_providers("aescbc", keys, Cipher::cbc),
+            ProviderConfig::Secretbox(keys) => local_providers("secretbox", keys, Cipher::secretbox),
             ProviderConfig::Kms(plugin) => kms(&plugin).map(|one| vec![one]),
         };
         providers.extend(made.with_context(|| format!("providers[{nth}]"))?);
@@ -150,7 +150,7 @@ fn resource(name: &str, builtin: &[(String, String)]) -> anyhow::Result<(String,
     Ok(named)
 }
 
-fn local(
+fn local_providers(
     kind: &str,
     given: Keys,
     make: fn(&[u8]) -> Result<Cipher, String>,
@@ -178,17 +178,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_are_named_and_keys_are_not() {
+    fn errors_never_quote_keys() {
         let check = |resource: &str, provider: &str, expected: &str| {
             let text = format!(
                 "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
                  - resources: ['{resource}']\n  providers: [{provider}]"
             );
-            let said =
+            let message =
                 parse(&text, &[(String::new(), "secrets".into())]).err().map(|e| format!("{e:#}")).unwrap_or_default();
             assert!(
-                said.contains(expected) && said.is_empty() == expected.is_empty() && !said.contains("c2Vj"),
-                "{said}"
+                message.contains(expected) && message.is_empty() == expected.is_empty() && !message.contains("c2Vj"),
+                "{message}"
             );
         };
         check("secrets", "{identity: {}}", "");

@@ -19,12 +19,12 @@ use super::cipher::{Cipher, random};
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const VALID_FOR: Duration = Duration::from_secs(180);
 /// The polling interval after a failure.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SEEDS: usize = 4096;
-const SEED: usize = 32;
+const SEED_BYTES: usize = 32;
 /// The source type `HKDF_SHA256_XNONCE_AES_GCM_SEED`. With type 0, which 1.27 wrote, the plugin encrypts the data key
 /// itself.
-const DERIVED: i32 = 1;
+const SOURCE_TYPE_SEED: i32 = 1;
 
 type Seed = Arc<Zeroizing<Vec<u8>>>;
 
@@ -40,7 +40,7 @@ struct Status {
 
 /// The message of both the Encrypt request and the Decrypt response.
 #[derive(Clone, PartialEq, Message)]
-struct Plain {
+struct PlaintextMessage {
     #[prost(bytes, tag = 1)]
     plaintext: Vec<u8>,
     #[prost(string, tag = 2)]
@@ -48,7 +48,7 @@ struct Plain {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Wrapped {
+struct EncryptResponse {
     #[prost(bytes, tag = 1)]
     ciphertext: Vec<u8>,
     #[prost(string, tag = 2)]
@@ -58,7 +58,7 @@ struct Wrapped {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Unwrap {
+struct DecryptRequest {
     #[prost(bytes, tag = 1)]
     ciphertext: Vec<u8>,
     #[prost(string, tag = 2)]
@@ -85,10 +85,12 @@ struct Envelope {
 }
 
 impl Envelope {
-    fn open(&self, store_key: &str, seed: &Seed) -> Result<Vec<u8>, String> {
-        match self.data.split_at_checked(SEED) {
-            Some((info, sealed)) if self.source_type == DERIVED => derive(seed, info)?.open(store_key, sealed),
-            _ => Cipher::gcm(seed)?.open(store_key, &self.data),
+    fn decrypt(&self, store_key: &str, seed: &Seed) -> Result<Vec<u8>, String> {
+        match self.data.split_at_checked(SEED_BYTES) {
+            Some((info, sealed)) if self.source_type == SOURCE_TYPE_SEED => {
+                derive(seed, info)?.decrypt(store_key, sealed)
+            }
+            _ => Cipher::gcm(seed)?.decrypt(store_key, &self.data),
         }
     }
 }
@@ -97,7 +99,7 @@ pub struct Kms {
     channel: Channel,
     timeout: Duration,
     /// The current seed, encrypted and plain, and when the plugin last confirmed its key ID.
-    current: Mutex<Option<(Wrapped, Seed, Instant)>>,
+    current: Mutex<Option<(EncryptResponse, Seed, Instant)>>,
     /// Held while the plugin is called. Only callers without a valid seed wait for it.
     poll_state: tokio::sync::Mutex<PollState>,
     /// The error of the last attempt to encrypt, if it failed.
@@ -134,7 +136,7 @@ impl Kms {
                     tracing::warn!(error, "KMS plugin health check failed");
                 }
                 drop(kms);
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
         this
@@ -142,7 +144,7 @@ impl Kms {
 
     /// Polls the plugin if a poll is due. [`Kms::health`] reports the same result afterwards.
     pub async fn check(&self) -> Result<(), String> {
-        let tried = self.ask().await.map(drop);
+        let tried = self.poll_if_due().await.map(drop);
         *self.last_error.lock() = tried.clone().err();
         tried
     }
@@ -151,30 +153,30 @@ impl Kms {
         self.last_error.lock().clone().map_or(Ok(()), Err)
     }
 
-    pub async fn seal(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {
-        let (Wrapped { ciphertext: source, key_id, annotations }, seed) = match self.valid() {
+    pub async fn encrypt(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {
+        let (EncryptResponse { ciphertext: source, key_id, annotations }, seed) = match self.valid_seed() {
             Some(valid) => valid,
-            None => self.ask().await?,
+            None => self.poll_if_due().await?,
         };
-        let info = random(SEED)?;
-        let sealed = derive(&seed, &info)?.seal(store_key, plain)?;
-        Ok(Envelope { data: [info, sealed].concat(), key_id, source, annotations, source_type: DERIVED }
+        let info = random(SEED_BYTES)?;
+        let sealed = derive(&seed, &info)?.encrypt(store_key, plain)?;
+        Ok(Envelope { data: [info, sealed].concat(), key_id, source, annotations, source_type: SOURCE_TYPE_SEED }
             .encode_to_vec())
     }
 
     /// Decrypts a value. Also returns whether the plugin's key has been rotated since it was encrypted.
-    pub async fn open(&self, store_key: &str, value: &[u8]) -> Result<(Vec<u8>, bool), String> {
+    pub async fn decrypt(&self, store_key: &str, value: &[u8]) -> Result<(Vec<u8>, bool), String> {
         let envelope = Envelope::decode(value).map_err(|error| error.to_string())?;
-        let plain = envelope.open(store_key, &self.unwrap(&envelope).await?)?;
+        let plain = envelope.decrypt(store_key, &self.unwrap(&envelope).await?)?;
         Ok((plain, self.current.lock().as_ref().is_none_or(|(wrapped, ..)| wrapped.key_id != envelope.key_id)))
     }
 
     /// Returns whether a value can be decrypted. Fails if an outage of the plugin or its key service may be why not.
-    pub async fn can_open(&self, store_key: &str, value: &[u8]) -> Result<bool, String> {
+    pub async fn can_decrypt(&self, store_key: &str, value: &[u8]) -> Result<bool, String> {
         let Ok(envelope) = Envelope::decode(value) else { return Ok(false) };
         self.check_round_trip().await?;
         match self.unwrap(&envelope).await {
-            Ok(seed) => Ok(envelope.open(store_key, &seed).map(Zeroizing::new).is_ok()),
+            Ok(seed) => Ok(envelope.decrypt(store_key, &seed).map(Zeroizing::new).is_ok()),
             Err(failure) if failure.is_transient => Err(failure.message),
             // Plugins use the same error code for a lost key and for an outage of their key service.
             Err(_) => self.check_round_trip().await.map(|()| false),
@@ -183,10 +185,11 @@ impl Kms {
 
     /// Checks that the plugin can encrypt and decrypt right now.
     async fn check_round_trip(&self) -> Result<(), String> {
-        let probe = random(SEED)?;
-        let Wrapped { ciphertext, key_id, annotations } =
-            self.call("Encrypt", Plain { plaintext: probe.clone(), uid: uid() }).await?;
-        let plain: Plain = self.call("Decrypt", Unwrap { ciphertext, uid: uid(), key_id, annotations }).await?;
+        let probe = random(SEED_BYTES)?;
+        let EncryptResponse { ciphertext, key_id, annotations } =
+            self.call("Encrypt", PlaintextMessage { plaintext: probe.clone(), uid: uid() }).await?;
+        let plain: PlaintextMessage =
+            self.call("Decrypt", DecryptRequest { ciphertext, uid: uid(), key_id, annotations }).await?;
         if plain.plaintext == probe { Ok(()) } else { Err("the KMS plugin decrypts to the wrong value".to_owned()) }
     }
 
@@ -195,11 +198,12 @@ impl Kms {
             return Ok(known.clone());
         }
         let (ciphertext, key_id, annotations) = (of.source.clone(), of.key_id.clone(), of.annotations.clone());
-        let plain: Plain = self.call("Decrypt", Unwrap { ciphertext, uid: uid(), key_id, annotations }).await?;
-        Ok(self.remember(&of.source, plain.plaintext))
+        let plain: PlaintextMessage =
+            self.call("Decrypt", DecryptRequest { ciphertext, uid: uid(), key_id, annotations }).await?;
+        Ok(self.cache_seed(&of.source, plain.plaintext))
     }
 
-    fn remember(&self, wrapped: &[u8], seed: Vec<u8>) -> Seed {
+    fn cache_seed(&self, wrapped: &[u8], seed: Vec<u8>) -> Seed {
         let (seed, mut seeds) = (Seed::new(seed.into()), self.seeds.lock());
         if seeds.len() >= MAX_SEEDS {
             seeds.clear();
@@ -208,20 +212,20 @@ impl Kms {
         seed
     }
 
-    fn valid(&self) -> Option<(Wrapped, Seed)> {
+    fn valid_seed(&self) -> Option<(EncryptResponse, Seed)> {
         let (wrapped, seed, confirmed) = self.current.lock().clone()?;
         (confirmed.elapsed() < VALID_FOR).then_some((wrapped, seed))
     }
 
     /// Polls the plugin if a poll is due, and returns the current seed.
-    async fn ask(&self) -> Result<(Wrapped, Seed), String> {
+    async fn poll_if_due(&self) -> Result<(EncryptResponse, Seed), String> {
         let mut poll_state = self.poll_state.lock().await;
         if Instant::now() >= poll_state.poll_at {
             let refreshed = self.refresh().await;
-            poll_state.poll_at = Instant::now() + if refreshed.is_ok() { POLL_INTERVAL } else { RETRY };
+            poll_state.poll_at = Instant::now() + if refreshed.is_ok() { POLL_INTERVAL } else { RETRY_INTERVAL };
             poll_state.failure = refreshed.err().unwrap_or_default();
         }
-        self.valid().ok_or_else(|| poll_state.failure.clone())
+        self.valid_seed().ok_or_else(|| poll_state.failure.clone())
     }
 
     async fn refresh(&self) -> Result<(), String> {
@@ -235,14 +239,15 @@ impl Kms {
             *confirmed = Instant::now();
             return Ok(());
         }
-        let seed = random(SEED)?;
-        let wrapped: Wrapped = self.call("Encrypt", Plain { plaintext: seed.clone(), uid: uid() }).await?;
+        let seed = random(SEED_BYTES)?;
+        let wrapped: EncryptResponse =
+            self.call("Encrypt", PlaintextMessage { plaintext: seed.clone(), uid: uid() }).await?;
         if wrapped.key_id != key_id || wrapped.ciphertext.is_empty() {
             return Err(format!(
                 "the KMS plugin reports key ID {key_id:?}, but Encrypt returned another key ID or no ciphertext"
             ));
         }
-        let seed = self.remember(&wrapped.ciphertext, seed);
+        let seed = self.cache_seed(&wrapped.ciphertext, seed);
         *self.current.lock() = Some((wrapped, seed, Instant::now()));
         Ok(())
     }
@@ -293,7 +298,7 @@ fn uid() -> String {
 }
 
 fn derive(seed: &[u8], info: &[u8]) -> Result<Cipher, String> {
-    let mut key = Zeroizing::new([0; SEED]);
+    let mut key = Zeroizing::new([0; SEED_BYTES]);
     let expanded =
         Prk::new_less_safe(HKDF_SHA256, seed).expand(&[info], HKDF_SHA256).and_then(|made| made.fill(&mut *key));
     expanded.map_err(|_| "failed to derive the data encryption key")?;
@@ -308,10 +313,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_write_without_a_seed_waits_for_the_plugin() {
-        let kms = Kms::new("/nowhere", RETRY);
+        let kms = Kms::new("/nowhere", RETRY_INTERVAL);
         let _unanswered = kms.poll_state.lock().await;
-        assert_eq!(kms.seal("key", b"plain").now_or_never(), None);
-        *kms.current.lock() = Some((Wrapped::default(), kms.remember(&[], vec![0; SEED]), Instant::now()));
-        assert!(matches!(kms.seal("key", b"plain").now_or_never(), Some(Ok(_))));
+        assert_eq!(kms.encrypt("key", b"plain").now_or_never(), None);
+        *kms.current.lock() =
+            Some((EncryptResponse::default(), kms.cache_seed(&[], vec![0; SEED_BYTES]), Instant::now()));
+        assert!(matches!(kms.encrypt("key", b"plain").now_or_never(), Some(Ok(_))));
     }
 }

@@ -22,14 +22,14 @@ use self::kms::Kms;
 pub use self::offline::SecretVerifier;
 use super::{Config, Error, Stored};
 
-const ENCRYPTED: &[u8] = b"k8s:enc:";
+const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
 pub struct Encryption {
     prefix: String,
     /// (group, plural) of built-in kinds, by their storage paths.
     builtin: HashMap<String, (String, String)>,
     rules: Option<Reloadable<Rules>>,
-    done: Transformations,
+    counts: Transformations,
 }
 
 struct Rule {
@@ -52,7 +52,7 @@ struct Rules(Vec<Rule>);
 impl Configuration for Rules {
     const SUBJECT: &str = "encryption";
 
-    async fn works(&self) -> Result<(), String> {
+    async fn check_dependencies(&self) -> Result<(), String> {
         for plugin in Vec::from_iter(plugins(&self.0)) {
             plugin.check().await?;
         }
@@ -81,7 +81,7 @@ impl Encryption {
             Some(path) => Some(Reloadable::fixed(file::read(path, &known).map(Rules)?)),
             None => None,
         };
-        Ok(Self { prefix: format!("{prefix}/"), builtin, rules, done: metrics.register(Transformations::register) })
+        Ok(Self { prefix: format!("{prefix}/"), builtin, rules, counts: metrics.register(Transformations::register) })
     }
 
     /// Returns an error if a KMS plugin is unhealthy.
@@ -109,32 +109,32 @@ impl Encryption {
         rules.iter().filter(|rule| rule.resources.contains(name)).flat_map(|rule| &rule.providers).collect()
     }
 
-    /// Returns false if [`Encryption::open`] would certainly leave the value unchanged.
-    pub fn may_concern(&self, stored: &Stored) -> bool {
+    /// Returns false if [`Encryption::decrypt`] would certainly leave the value unchanged.
+    pub fn needs_decryption(&self, stored: &Stored) -> bool {
         let is_ruled = |rules: &Reloadable<Rules>| !self.providers(&rules.get().0, &stored.key).is_empty();
-        stored.value.starts_with(ENCRYPTED) || self.rules.as_ref().is_some_and(is_ruled)
+        stored.value.starts_with(ENCRYPTED_PREFIX) || self.rules.as_ref().is_some_and(is_ruled)
     }
 
     /// Encrypts a value. Returns `None` if it is to be stored unencrypted.
-    pub async fn seal(&self, key: &str, plain: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+    pub async fn encrypt(&self, key: &str, plain: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let Some(rules) = self.rules.as_ref().map(Reloadable::get) else { return Ok(None) };
         let Some((prefix, provider)) = self.providers(&rules.0, key).first().copied() else { return Ok(None) };
         let sealed = match provider {
             Provider::Identity => Ok(None),
-            Provider::Local(cipher) => cipher.seal(key, plain).map(Some),
-            Provider::Kms(kms) => Box::pin(kms.seal(key, plain)).await.map(Some),
+            Provider::Local(cipher) => cipher.encrypt(key, plain).map(Some),
+            Provider::Kms(kms) => Box::pin(kms.encrypt(key, plain)).await.map(Some),
         };
-        self.done.note(self.resource(key).unwrap_or_default(), "to_storage", prefix, sealed.is_ok());
+        self.counts.record(self.resource(key).unwrap_or_default(), "to_storage", prefix, sealed.is_ok());
         let sealed = sealed.map_err(|why| Error::Seal { key: key.to_owned(), why })?;
         Ok(sealed.map(|sealed| [prefix.as_bytes(), &sealed].concat()))
     }
 
-    /// After [`Self::open`] has failed, checks that no KMS outage is the reason. Returns the outage as an error.
+    /// After [`Self::decrypt`] has failed, checks that no KMS outage is the reason. Returns the outage as an error.
     pub async fn confirm_undecryptable(&self, stored: &Stored) -> Result<(), String> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
         for (prefix, provider) in self.providers(&rules.0, &stored.key) {
             if let (Provider::Kms(kms), Some(sealed)) = (provider, stored.value.strip_prefix(prefix.as_bytes()))
-                && kms.can_open(&stored.key, sealed).await?
+                && kms.can_decrypt(&stored.key, sealed).await?
             {
                 return Err("the KMS plugin failed only briefly".to_owned());
             }
@@ -142,19 +142,21 @@ impl Encryption {
         Ok(())
     }
 
-    pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
+    pub async fn decrypt(&self, stored: &mut Stored) -> Result<(), Error> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
         let mut why = None;
         for (nth, (prefix, provider)) in self.providers(&rules.0, &stored.key).into_iter().enumerate() {
             let opened = match (provider, stored.value.strip_prefix(prefix.as_bytes())) {
-                (Provider::Identity, _) if !stored.value.starts_with(ENCRYPTED) => {
+                (Provider::Identity, _) if !stored.value.starts_with(ENCRYPTED_PREFIX) => {
                     Ok((std::mem::take(&mut stored.value), false))
                 }
-                (Provider::Local(cipher), Some(sealed)) => cipher.open(&stored.key, sealed).map(|plain| (plain, false)),
-                (Provider::Kms(kms), Some(sealed)) => kms.open(&stored.key, sealed).await,
+                (Provider::Local(cipher), Some(sealed)) => {
+                    cipher.decrypt(&stored.key, sealed).map(|plain| (plain, false))
+                }
+                (Provider::Kms(kms), Some(sealed)) => kms.decrypt(&stored.key, sealed).await,
                 _ => continue,
             };
-            self.done.note(self.resource(&stored.key).unwrap_or_default(), "from_storage", prefix, opened.is_ok());
+            self.counts.record(self.resource(&stored.key).unwrap_or_default(), "from_storage", prefix, opened.is_ok());
             match opened {
                 Ok((plain, is_stale)) => {
                     (stored.value, stored.is_stale) = (plain, is_stale || nth > 0);
@@ -164,7 +166,7 @@ impl Encryption {
             }
         }
         let why = why.unwrap_or_else(|| {
-            self.done.note(self.resource(&stored.key).unwrap_or_default(), "from_storage", "unknown", false);
+            self.counts.record(self.resource(&stored.key).unwrap_or_default(), "from_storage", "unknown", false);
             "no configured provider and key name match the stored value".to_owned()
         });
         Err(Error::Open { key: stored.key.clone(), why })
@@ -181,8 +183,8 @@ mod tests {
             resources: vec![("a.io".to_owned(), plural.to_owned())],
             providers: vec![(prefix.to_owned(), Provider::Identity)],
         });
-        let done = Metrics::default().register(Transformations::register);
-        let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None, done };
+        let counts = Metrics::default().register(Transformations::register);
+        let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None, counts };
         let found = encryption.providers(&rules, "/a.io/things/x");
         assert_eq!(Vec::from_iter(found.iter().map(|(prefix, _)| prefix.as_str())), ["first", "second"]);
     }

@@ -22,7 +22,7 @@ impl SecretVerifier {
             prefix: format!("{prefix}/"),
             builtin: HashMap::from([("secrets".to_owned(), (String::new(), "secrets".to_owned()))]),
             rules: Some(Reloadable::fixed(Rules(file::parse_without_catalog(configuration)?))),
-            done: Metrics::default().register(Transformations::register),
+            counts: Metrics::default().register(Transformations::register),
         }))
     }
 
@@ -32,8 +32,8 @@ impl SecretVerifier {
     /// Fails if no provider can read the value.
     pub async fn verify(&self, key: String, value: Vec<u8>) -> Result<(), Error> {
         let mut stored = Stored { key, value, revision: 0, is_stale: false };
-        if self.0.may_concern(&stored) {
-            self.0.open(&mut stored).await?;
+        if self.0.needs_decryption(&stored) {
+            self.0.decrypt(&mut stored).await?;
         }
         stored.value.zeroize();
         Ok(())

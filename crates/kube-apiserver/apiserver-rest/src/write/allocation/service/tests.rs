@@ -5,10 +5,10 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn what_follows_from_the_type() {
+fn defaults_depend_on_the_service_type() {
     let check = |spec: Value, expected: Value| {
         let mut service = json!({"spec": spec});
-        settle(&mut service, None, &["IPv4"]).expect("it may be");
+        apply_defaults(&mut service, None, &["IPv4"]).expect("it may be");
         assert_eq!(service["spec"], expected);
     };
     let settled = json!({"type": "ClusterIP", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"],
@@ -29,7 +29,7 @@ fn a_service_holds_each_number_once() {
 }
 
 #[test]
-fn load_balancers_ask_on_a_port_of_its_own() {
+fn the_health_check_gets_its_own_node_port() {
     let mut pool = Allocator::new(30000, 30001);
     let mut check = |policy: &str, given: u32, had: &[u32], expected: Result<u32, &str>| {
         let mut spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": policy, "healthCheckNodePort": given});
