@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const MAX_AUTHORS: usize = 30_000;
 /// Longer than a change stays in the buffer.
-pub const MAX_AGE: Duration = Duration::from_secs(40);
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(40);
 const MAX_NAME_BYTES: usize = 256;
 const API_SERVER: &str = "system:apiserver";
 /// The ServiceAccounts of built-in controllers whose names do not end in `-controller`.
@@ -46,7 +46,7 @@ pub fn current(kind: &Kind) -> Arc<str> {
 }
 
 /// Returns whether a user is a node or a part of the control plane.
-pub fn is_component(user: &str) -> bool {
+pub(crate) fn is_component(user: &str) -> bool {
     match user.strip_prefix("system:serviceaccount:kube-system:") {
         Some(account) => account.ends_with("-controller") || CONTROLLER_ACCOUNTS.contains(&account),
         None => user == API_SERVER || user.starts_with("system:node:") || user.starts_with("system:kube-"),
@@ -55,7 +55,7 @@ pub fn is_component(user: &str) -> bool {
 
 /// The body of an author record, which reads join to its change by revision. This is part of the storage format.
 #[derive(Deserialize, Serialize)]
-pub struct Author {
+pub(crate) struct Author {
     pub user: String,
     /// The object's UID, if the change created it. A creation has no other record, because the object's first update or
     /// its deletion stores the created state.
@@ -65,7 +65,7 @@ pub struct Author {
 
 /// The users of this server's recent writes, by revision.
 #[derive(Default)]
-pub struct RecentAuthors(BTreeMap<u64, (Arc<str>, Instant)>);
+pub(crate) struct RecentAuthors(BTreeMap<u64, (Arc<str>, Instant)>);
 
 impl RecentAuthors {
     pub fn insert(&mut self, revision: u64, user: Arc<str>, now: Instant) {

@@ -72,7 +72,7 @@ impl Attributes {
     }
 
     /// Returns upstream's Forbidden message for these attributes.
-    pub fn forbidden_message(&self, user: &User) -> String {
+    fn forbidden_message(&self, user: &User) -> String {
         let user = &user.name;
         if !self.is_resource {
             return format!("User {user:?} cannot {} path {:?}", self.verb, self.path);

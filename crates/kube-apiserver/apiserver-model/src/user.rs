@@ -48,7 +48,7 @@ impl User {
         self.groups.iter().any(|g| g == group)
     }
 
-    pub fn is_anonymous(&self) -> bool {
+    pub(crate) fn is_anonymous(&self) -> bool {
         self.name == ANONYMOUS
     }
 

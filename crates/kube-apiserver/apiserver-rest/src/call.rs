@@ -57,13 +57,13 @@ pub struct Call<'a> {
 
 impl<'a> Call<'a> {
     /// Describes this call to admission, for an object that is not stored.
-    pub fn transient(&self) -> TransientRequest<'a> {
+    pub(crate) fn transient(&self) -> TransientRequest<'a> {
         TransientRequest { api: self.api, kind: self.kind, request: self.request }
     }
 }
 
 /// Returns the 404 for an unknown resource. Under a built-in group, it is a Status.
-pub fn no_route(api: &dyn Listers, request: &Request) -> Result<Reply, ApiError> {
+pub(crate) fn no_route(api: &dyn Listers, request: &Request) -> Result<Reply, ApiError> {
     let (group, catalog) = (&request.info.group, api.catalog());
     let is_built_in = group.is_empty() || catalog.table.rows().iter().any(|r| r.custom.is_none() && r.group == *group);
     if is_built_in { Err(ApiError::no_such_path()) } else { Ok(Reply::not_found()) }

@@ -91,7 +91,7 @@ fn from_protobuf(schema: ObjectSchema<'_>, bytes: &[u8]) -> Result<Value, ApiErr
 }
 
 /// The options in the body of a delete, as JSON.
-pub async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
+pub(crate) async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
     let bytes = request.read_body().await?;
     if bytes.is_empty() {
         return Ok(bytes);

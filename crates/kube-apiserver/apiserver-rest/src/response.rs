@@ -26,7 +26,7 @@ pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, 
 }
 
 /// Returns the kind's protobuf schema, if the client requests whole objects in protobuf.
-pub fn protobuf_schema<'a>(call: &Call<'a>) -> Option<&'a Node> {
+pub(crate) fn protobuf_schema<'a>(call: &Call<'a>) -> Option<&'a Node> {
     let accept = call.request.accept;
     call.kind.message.as_ref().filter(|_| (accept.shape, accept.encoding) == (Shape::Object, Encoding::Protobuf))
 }
@@ -37,7 +37,7 @@ pub fn message(call: &Call<'_>, code: StatusCode, message: &[u8]) -> Reply {
 }
 
 /// One object as a Table of one row, or its metadata.
-pub fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, ApiError> {
+pub(crate) fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, ApiError> {
     Ok(match request.accept.shape {
         Shape::Object => value,
         Shape::Metadata(api_version) => partial(&value, api_version),
@@ -57,7 +57,7 @@ fn not_a_list_error(row: &Resource) -> ApiError {
     wrong_shape_error("PartialObjectMetadataList", "not a list", row, &row.kind)
 }
 
-pub fn not_an_object_error(row: &Resource) -> ApiError {
+pub(crate) fn not_an_object_error(row: &Resource) -> ApiError {
     wrong_shape_error("PartialObjectMetadata", "a list", row, &row.list_kind())
 }
 

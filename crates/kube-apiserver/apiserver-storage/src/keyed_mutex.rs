@@ -46,7 +46,7 @@ impl KeyedMutex {
 
 impl KeyGuard<'_> {
     /// Takes the lock after a conflict. Returns true if it had to wait, in which case the object must be read again.
-    pub async fn lock_after_conflict(&mut self) -> bool {
+    pub(crate) async fn lock_after_conflict(&mut self) -> bool {
         if self.held.is_some() {
             return false;
         }

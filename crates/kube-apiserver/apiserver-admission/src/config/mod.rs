@@ -157,7 +157,7 @@ impl AdmissionFlags {
     }
 
     /// Returns whether the plugin runs, by default or because a flag enables it.
-    pub fn is_enabled(&self, plugin: PluginName) -> bool {
+    pub(crate) fn is_enabled(&self, plugin: PluginName) -> bool {
         let is_in = |list: &[NamedPlugin]| list.iter().any(|named| named.id == Some(plugin));
         (plugin.is_enabled_by_default() || is_in(&self.enable_admission_plugins))
             && !is_in(&self.disable_admission_plugins)

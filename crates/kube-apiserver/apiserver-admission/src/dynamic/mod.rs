@@ -65,7 +65,7 @@ pub struct TransientRequest<'a> {
 }
 
 /// The webhooks and policies of one write, and their reinvocation state.
-pub struct DynamicAdmission<'a> {
+pub(crate) struct DynamicAdmission<'a> {
     prepared: Arc<Prepared>,
     subject: Subject<'a>,
     attributes: Attributes<'a>,
@@ -140,7 +140,7 @@ impl<'a> DynamicAdmission<'a> {
     }
 
     /// Runs the second round, for webhooks and policies with `reinvocationPolicy: IfNeeded`.
-    pub async fn reinvoke(&mut self, stored: &mut Value, changed_here: bool) -> Result<(), ApiError> {
+    pub(crate) async fn reinvoke(&mut self, stored: &mut Value, changed_here: bool) -> Result<(), ApiError> {
         if changed_here {
             self.rounds.changed();
         }
@@ -276,7 +276,7 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
 }
 
 /// Restores `managedFields`, with a warning, if a webhook has made them invalid.
-pub fn restore_invalid_managed_fields(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
+fn restore_invalid_managed_fields(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
     let owners = &before["metadata"]["managedFields"];
     if *owners == mutated["metadata"]["managedFields"] {
         return;

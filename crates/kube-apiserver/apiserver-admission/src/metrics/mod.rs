@@ -143,7 +143,14 @@ impl AdmissionMetrics {
     }
 
     /// Counts a validation that is false or cannot be evaluated. `action` is `Deny`, `Warn` or `Audit`.
-    pub fn record_policy_failure(&self, policy: &str, binding: &str, is_error: bool, action: &str, start: Instant) {
+    pub(crate) fn record_policy_failure(
+        &self,
+        policy: &str,
+        binding: &str,
+        is_error: bool,
+        action: &str,
+        start: Instant,
+    ) {
         let error = if is_error { "invalid_error" } else { "no_error" };
         let values =
             || [policy.to_owned().into(), binding.to_owned().into(), error.into(), action.to_lowercase().into()];

@@ -65,7 +65,7 @@ pub struct Claims {
 }
 
 /// Returns whether the token claims the legacy issuer, without verifying it.
-pub fn has_legacy_issuer(token: &str) -> bool {
+pub(crate) fn has_legacy_issuer(token: &str) -> bool {
     #[derive(Deserialize)]
     struct Issuer {
         iss: String,

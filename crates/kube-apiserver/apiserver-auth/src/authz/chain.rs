@@ -20,7 +20,7 @@ use super::webhook::{self, Webhook};
 
 const MODES: [&str; 6] = ["Node", "RBAC", "Webhook", "ABAC", "AlwaysAllow", "AlwaysDeny"];
 
-pub enum AuthorizerType {
+pub(crate) enum AuthorizerType {
     Node,
     Rbac,
     Webhook(Box<Webhook>),
@@ -42,7 +42,7 @@ pub struct Entry {
 pub struct Chain(pub Vec<Entry>);
 
 impl Chain {
-    pub fn has_rbac(&self) -> bool {
+    pub(crate) fn has_rbac(&self) -> bool {
         self.0.iter().any(|entry| matches!(entry.authorizer, AuthorizerType::Rbac))
     }
 

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 const METRICS_READER: &str = "system:aggregated-metrics-reader";
 const BUILT_IN_METRICS_READER: &str = "coxswain:aggregated-metrics-reader";
 
-pub struct Sources {
+pub(crate) struct Sources {
     pub roles: Arc<Cache>,
     pub cluster_roles: Arc<Cache>,
     pub role_bindings: Arc<Cache>,
@@ -103,7 +103,7 @@ pub struct Index {
 
 impl Index {
     /// Returns the index of the current objects. The caller must have read `versions` before this call.
-    pub fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
+    pub(crate) fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
         let (mut next, [roles, cluster_roles, bindings, cluster_bindings]) =
             (Self { versions, ..self.clone() }, self.versions);
         if [cluster_roles, cluster_bindings] != [versions[1], versions[3]] {
@@ -146,7 +146,7 @@ impl Index {
     }
 
     /// Returns the user's grants, cluster-wide and in `namespace`.
-    pub fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
+    pub(crate) fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
         let within = self.namespaced.get(namespace);
         std::iter::once(&self.cluster).chain(within).flat_map(move |scope| scope.of(user))
     }

@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 
 const BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-pub struct ChainMetrics {
+pub(crate) struct ChainMetrics {
     decisions: Counters<3>,
     calls: Counters<2>,
     durations: Histograms<2>,
@@ -45,7 +45,7 @@ impl ChainMetrics {
         }
     }
 
-    pub fn not_matched(&self, name: &str, is_error: bool) {
+    pub(crate) fn not_matched(&self, name: &str, is_error: bool) {
         let family = if is_error { &self.condition_errors } else { &self.exclusions };
         family.of([name.to_owned().into(), "Webhook".into()]).inc();
     }

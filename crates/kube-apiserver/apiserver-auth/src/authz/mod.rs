@@ -135,7 +135,7 @@ impl Authorizer {
     }
 
     /// Every rule that holds for a user in a namespace (and cluster-wide).
-    pub fn rules_for(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
+    pub(crate) fn rules_for(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
         let index = self.current();
         index.grants(user, namespace).filter_map(|g| index.rules(g)).flat_map(|r| r.to_vec()).collect()
     }

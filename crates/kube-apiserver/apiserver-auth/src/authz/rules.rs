@@ -86,14 +86,14 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
 }
 
 /// Counts the atoms without creating them. A rule of one kilobyte can expand to millions.
-pub fn count_atoms(rule: &PolicyRule) -> usize {
+pub(crate) fn count_atoms(rule: &PolicyRule) -> usize {
     let length = |list: &Option<Vec<String>>| or_empty(list.as_ref()).len();
     let factors = [length(&rule.api_groups), length(&rule.resources), length(&rule.resource_names)];
     let places = factors.into_iter().map(|factor| factor.max(1)).fold(1, usize::saturating_mul);
     places.saturating_add(length(&rule.non_resource_urls)).saturating_mul(rule.verbs.len())
 }
 
-pub fn all_strings(rule: &PolicyRule) -> impl Iterator<Item = &String> {
+pub(crate) fn all_strings(rule: &PolicyRule) -> impl Iterator<Item = &String> {
     let lists = [&rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls];
     lists.into_iter().flatten().flatten().chain(&rule.verbs)
 }

@@ -44,7 +44,7 @@ fn is_configured_header(header: &str, rules: &Rules) -> bool {
 }
 
 /// Sets the headers for `user`, replacing any that the client has sent.
-pub fn set_headers(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
+pub(crate) fn set_headers(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
     // Without a name in the headers, the request would be made as the front proxy.
     if user.name.is_empty() {
         return Err(ApiError::unauthorized());

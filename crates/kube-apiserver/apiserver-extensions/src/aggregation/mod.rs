@@ -5,7 +5,7 @@ pub mod authentication;
 mod availability;
 mod decoded;
 mod discovery;
-pub mod discovery_cache;
+pub(crate) mod discovery_cache;
 pub mod identity;
 mod local;
 mod peer_resources;

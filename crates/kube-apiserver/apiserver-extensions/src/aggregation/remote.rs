@@ -67,7 +67,7 @@ impl Remote {
     }
 
     /// Returns whether the APIService has the same UID and spec as when this was created.
-    pub fn is_of(&self, object: &APIService) -> bool {
+    pub(crate) fn is_of(&self, object: &APIService) -> bool {
         self.uid_and_spec.0 == object.metadata.uid && Some(&self.uid_and_spec.1) == object.spec.as_ref()
     }
 
@@ -75,7 +75,7 @@ impl Remote {
         self.state.load_full()
     }
 
-    pub fn set_state(&self, state: RemoteState) {
+    pub(crate) fn set_state(&self, state: RemoteState) {
         self.set_discovery_state(state.available && state.resources.is_some(), state);
     }
 
@@ -90,7 +90,7 @@ impl Remote {
         self.is_current.load(Ordering::SeqCst)
     }
 
-    pub fn destination(&self, (host, port): ServiceAddress) -> Result<Destination, String> {
+    pub(crate) fn destination(&self, (host, port): ServiceAddress) -> Result<Destination, String> {
         let (tls, name) = self.trust.clone()?;
         let port = u16::try_from(port).map_err(|e| e.to_string())?;
         Ok(Destination { host, port, security: Security::Verified(tls, name) })

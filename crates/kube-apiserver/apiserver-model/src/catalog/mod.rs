@@ -1,12 +1,12 @@
 //! The served kinds. Each has a row of the resource table, a strategy and a storage path.
 
 pub mod converter;
-pub mod custom_strategy;
-pub mod default_strategy;
+mod custom_strategy;
+mod default_strategy;
 pub mod documents;
-pub mod packed_document;
+pub(crate) mod packed_document;
 pub mod packed_schema;
-pub mod reset_fields;
+mod reset_fields;
 
 use std::collections::HashMap;
 use std::ops::Deref;

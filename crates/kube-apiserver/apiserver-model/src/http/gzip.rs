@@ -16,7 +16,7 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// The start of a gzip member without a name or a time.
 pub(crate) const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-pub struct GzipBody<I> {
+pub(crate) struct GzipBody<I> {
     pieces: I,
     encoder: Option<GzEncoder<Vec<u8>>>,
 }

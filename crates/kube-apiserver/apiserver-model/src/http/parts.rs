@@ -35,7 +35,7 @@ impl Parts {
         Payload::Parts(Self { pieces: Box::new(begin.into_iter().chain(pieces)), left: None })
     }
 
-    pub fn is_longer_than(&self, bytes: u64) -> bool {
+    pub(crate) fn is_longer_than(&self, bytes: u64) -> bool {
         self.left.is_none_or(|left| left > bytes)
     }
 }

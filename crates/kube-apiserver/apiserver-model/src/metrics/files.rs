@@ -43,7 +43,7 @@ impl Reloads {
         }
     }
 
-    pub fn set_active_digest(&self, digest: &str) {
+    pub(crate) fn set_active_digest(&self, digest: &str) {
         self.active_digest.clear();
         self.active_digest.of([self.server.clone().into(), digest.to_owned().into()]).set(1);
     }

@@ -60,7 +60,7 @@ impl FlowMetrics {
         }
     }
 
-    pub fn dispatched(&self, labels: &FlowLabels) {
+    pub(crate) fn dispatched(&self, labels: &FlowLabels) {
         self.dispatched.of(labels.values()).inc();
     }
 
@@ -72,7 +72,7 @@ impl FlowMetrics {
         GaugeGuard::new(self.queued.of(labels.values()))
     }
 
-    pub fn executing(&self, labels: &FlowLabels, seats: usize) -> [GaugeGuard; 2] {
+    pub(crate) fn executing(&self, labels: &FlowLabels, seats: usize) -> [GaugeGuard; 2] {
         let seats = GaugeGuard::by(self.seats.of(labels.values()), i64::try_from(seats).unwrap_or(i64::MAX));
         [GaugeGuard::new(self.executing.of(labels.values())), seats]
     }

@@ -23,7 +23,7 @@ fn is_local(ip: IpAddr) -> bool {
 }
 
 /// Returns whether a pod in the namespace has this IP. A user who can write endpoints can put any address in them.
-pub fn is_of_pod(api: &dyn Listers, namespace: &str, ip: &str) -> bool {
+pub(crate) fn is_of_pod(api: &dyn Listers, namespace: &str, ip: &str) -> bool {
     let quoted = format!("{ip:?}");
     let pods = api.cached("pods").in_namespace(namespace);
     let mut mentioning = pods.iter().filter(|pod| pod.body_contains(&quoted)).map(|pod| pod.value());

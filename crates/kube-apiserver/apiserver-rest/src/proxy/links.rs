@@ -45,7 +45,7 @@ pub struct LinkRewriter {
 
 impl LinkRewriter {
     /// Returns the URL through the proxy, or `None` if it needs no change.
-    pub fn rewrite_url(&self, url: &str) -> Option<String> {
+    pub(crate) fn rewrite_url(&self, url: &str) -> Option<String> {
         let bare = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
         let own = self.hosts.iter().find_map(|host| bare?.strip_prefix(host));
         let path = match own {
@@ -64,7 +64,7 @@ impl LinkRewriter {
     }
 
     /// Returns whether the response is an HTML page that can be rewritten.
-    pub fn has_links(headers: &HeaderMap) -> bool {
+    pub(crate) fn has_links(headers: &HeaderMap) -> bool {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         text(header::CONTENT_TYPE).starts_with("text/html") && text(header::CONTENT_ENCODING).is_empty()
     }

@@ -35,7 +35,7 @@ pub async fn token(call: &Call<'_>) -> Result<Reply, ApiError> {
     created(call, review)
 }
 
-pub async fn self_subject_review(call: &Call<'_>) -> Result<Reply, ApiError> {
+pub(crate) async fn self_subject_review(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut review = review(call).await?;
     review["metadata"] = json!({"creationTimestamp": api::meta::format_time(call.request.now)});
     review["status"] = json!({"userInfo": user_info(&call.request.user)});

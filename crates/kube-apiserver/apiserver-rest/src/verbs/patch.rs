@@ -120,7 +120,7 @@ impl Patch {
     }
 
     /// Applies the patch, and checks the result like an object that a client has sent.
-    pub fn apply_and_validate(
+    pub(crate) fn apply_and_validate(
         &self,
         request: &Request,
         schema: ObjectSchema<'_>,
@@ -180,7 +180,7 @@ impl Patch {
     }
 
     /// Returns whether the patch specifies a resourceVersion.
-    pub fn has_version(&self) -> bool {
+    pub(crate) fn has_version(&self) -> bool {
         match &self.content {
             Content::Json(patch) => {
                 patch.iter().any(|operation| operation.path().as_str() == "/metadata/resourceVersion")

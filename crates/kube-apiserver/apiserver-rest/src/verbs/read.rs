@@ -355,7 +355,7 @@ async fn expired(read: &Read<'_>, after: Option<String>) -> ApiError {
 }
 
 /// Responds with a list of objects that were computed for this request.
-pub fn reply_with_computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
+pub(crate) fn reply_with_computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let selection = Selection::parse(&kind.row, &request.info.namespace, &request.query)?;
     let entry = |object: &Value| {

@@ -14,7 +14,7 @@ pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io"
 const TERMINATING: &str = "Terminating";
 
 /// Adds the cleanup finalizer and the Terminating condition, as the first step of deleting a CRD.
-pub fn mark_terminating(definition: &mut Value, now: Timestamp) {
+pub(crate) fn mark_terminating(definition: &mut Value, now: Timestamp) {
     add_finalizer(definition, CLEANUP_FINALIZER);
     let why = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     set_terminating(definition, ("True", "InstanceDeletionPending", why), now);

@@ -21,7 +21,7 @@ use super::{WriteContext, managed_fields};
 const MAX_NAME_ATTEMPTS: usize = 8;
 
 /// Creates an object, from its decoded form to the store.
-pub async fn new_object(
+pub(crate) async fn new_object(
     api: &dyn WriteContext,
     kind: &Kind,
     writer: &Writer<'_>,

@@ -149,7 +149,7 @@ async fn mark_and_remove(deps: &WriteDeps<'_>, kind: &Kind, marked: &Value, at: 
     })
 }
 
-pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
+pub(crate) fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
     // In this error, upstream names the kind instead of the resource.
     let (gr, name) = (GroupResource { group: &kind.row.group, resource: &kind.row.kind }, meta::name(object));
     if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(object)) {

@@ -20,7 +20,7 @@ use super::{WriteContext, create, delete};
 pub const CONCURRENT_WRITES: usize = 16;
 
 /// Runs independent writes in batches, which share the store's disk syncs. Stops after the first batch with an error.
-pub async fn in_batches(mut writes: Vec<BoxFuture<'_, Result<(), ApiError>>>) -> Result<(), ApiError> {
+pub(crate) async fn in_batches(mut writes: Vec<BoxFuture<'_, Result<(), ApiError>>>) -> Result<(), ApiError> {
     for batch in writes.chunks_mut(CONCURRENT_WRITES) {
         join_all(batch).await.into_iter().collect::<Result<(), ApiError>>()?;
     }

@@ -8,7 +8,7 @@ pub mod create;
 pub mod delete;
 pub(crate) mod deps;
 pub mod loopback;
-pub mod managed_fields;
+pub(crate) mod managed_fields;
 mod owners;
 pub(crate) mod pending;
 pub mod update;
@@ -59,7 +59,7 @@ pub trait WriteContext: Storage + AdmissionContext {
 }
 
 /// Drops the fields whose gates are off.
-pub fn drop_gated(generic_workload: bool, kind: &Kind, new: &mut Value, old: Option<&Value>) {
+pub(crate) fn drop_gated(generic_workload: bool, kind: &Kind, new: &mut Value, old: Option<&Value>) {
     if !generic_workload && kind.custom.is_none() {
         registry::kinds::pod_group::drop_membership(new, old);
     }
@@ -161,7 +161,7 @@ fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
 }
 
 /// Returns whether the write increments the generation: it changes anything but metadata and a status subresource.
-pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
+pub(crate) fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
     if kind.is("scheduling.k8s.io", "priorityclasses") {
         return false;
     }

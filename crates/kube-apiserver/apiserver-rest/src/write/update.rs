@@ -66,6 +66,7 @@ impl<'a> Target<'a> {
     pub fn trusted(kind: &'a Kind, namespace: &'a str, name: &'a str, subresource: &'a str) -> Self {
         Self { subresource, rules: Rules::Trusted, ownership: Ownership::Tracked, ..Self::new(kind, namespace, name) }
     }
+
     fn write(&self, writer: &'a Writer<'a>, old: &'a Current) -> Write<'a> {
         Write { kind: self.kind, writer, subresource: self.subresource, old: Some(&old.value), is_abridged: false }
     }
@@ -80,21 +81,21 @@ pub enum Ownership {
     Tracked,
 }
 
-pub type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
+pub(crate) type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
 /// A [`Mutation`] whose result keeps the typed object from defaulting.
 pub(crate) type DraftMutation<'a> = &'a (dyn Fn(&Value) -> Result<Draft, ApiError> + Send + Sync);
-pub type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send + Sync);
+pub(crate) type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send + Sync);
 
 /// A subresource with rules of its own. Both take the old object, then the new one.
 #[derive(Clone, Copy)]
-pub struct Subresource<'a> {
+pub(crate) struct Subresource<'a> {
     /// Returns the old object with the parts of the new one that the subresource may change.
     pub fold: fn(&Value, &Value) -> Value,
     /// Validates the folded object, after mutating admission.
     pub check: Check<'a>,
 }
 
-pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
+pub(crate) fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
     match meta::name(object) {
         "" => Err(ApiError::bad_request(format!(
             "the name of the object ({name} based on URL) was undeterminable: name must be provided"
@@ -139,7 +140,7 @@ pub async fn update(
 }
 
 /// Like [`update`], for a subresource whose rules also apply to the changes made by admission.
-pub async fn update_subresource(
+pub(crate) async fn update_subresource(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
     target: &Target<'_>,
@@ -444,7 +445,7 @@ fn removes_last_finalizer(kind: &Kind, old: &Current, new: &Value) -> bool {
     meta::is_deleting(&old.value) && meta::finalizers(new).is_empty() && grace == 0 && !namespace_kept
 }
 
-pub fn check_uid(kind: &Kind, sent: &Value, uid: &str) -> Result<(), ApiError> {
+pub(crate) fn check_uid(kind: &Kind, sent: &Value, uid: &str) -> Result<(), ApiError> {
     let given = meta::uid(sent);
     if given.is_empty() || given == uid {
         return Ok(());

@@ -81,7 +81,7 @@ impl<T> PerRow<T> {
         (of.as_ptr() == Arc::as_ptr(row)).then_some(form)
     }
 
-    pub fn set_if_empty(&self, row: &Arc<Resource>, form: T) {
+    pub(crate) fn set_if_empty(&self, row: &Arc<Resource>, form: T) {
         self.0.get_or_init(|| Box::new((Arc::downgrade(row), form)));
     }
 }

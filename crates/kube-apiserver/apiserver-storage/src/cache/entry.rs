@@ -142,7 +142,7 @@ impl Entry {
     }
 
     /// Makes an entry from `value`, the object in the API version of `row`, whose selectable fields may differ.
-    pub fn cache_converted(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
+    pub(crate) fn cache_converted(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
         let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
         let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
         if let Some(share) = Reservation::take(entry.body.len() + size_of::<Self>()) {

@@ -56,7 +56,7 @@ pub use self::selection::Selection;
 pub use self::watcher::{Start, WatchLost, Watcher};
 
 /// Receives each event of the store watch, before its revision counts as reached. It must not block.
-pub type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
+pub(crate) type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
 
 pub struct Cache {
     pub kind: Arc<Kind>,

@@ -97,7 +97,7 @@ impl Ring {
 
     /// Adds all events after `floor` and up to the current floor, oldest first. Cursors stay valid.
     /// Returns false if the limits evicted some of them again.
-    pub fn prepend(&mut self, mut older: Vec<Arc<Event>>, floor: u64, objects: usize) -> bool {
+    fn prepend(&mut self, mut older: Vec<Arc<Event>>, floor: u64, objects: usize) -> bool {
         // Eviction can stop in the middle of a transaction.
         for kept in self.events.iter().take_while(|kept| kept.revision() <= self.floor) {
             older.retain(|event| event.revision != kept.revision() || &*event.entry.key != kept.key());

@@ -184,7 +184,7 @@ impl Store {
     }
 
     /// Fails with [`Error::Compacted`] if `revision` has been compacted.
-    pub async fn check_revision(&self, revision: u64) -> Result<(), Error> {
+    pub(crate) async fn check_revision(&self, revision: u64) -> Result<(), Error> {
         let options = GetOptions::new().with_count_only().with_revision(signed(revision));
         let key = self.revision_key();
         with_retries(read_error, |_| self.range(&key, Some(options.clone()))).await.map(drop)
@@ -258,7 +258,7 @@ impl Store {
 
     /// Decodes the values of watch events. This is separate from receiving them, because it may wait for a KMS plugin
     /// and receiving may be cancelled at any time.
-    pub async fn decode_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
+    pub(crate) async fn decode_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
         for change in changes {
             if let Change::Put(stored) = change {
                 self.pressure.record_write(stored.revision, stored.key.len() + stored.value.len());
@@ -399,7 +399,7 @@ impl Store {
     }
 
     /// Advances a watch from `reached` to the store's revision, even if nothing changed under the prefix.
-    pub async fn request_progress(&self, changes: &mut Changes, reached: u64) -> Result<(), WatchEnd> {
+    pub(crate) async fn request_progress(&self, changes: &mut Changes, reached: u64) -> Result<(), WatchEnd> {
         if changes.next_probe.is_some_and(|at| at <= tokio::time::Instant::now()) {
             changes.record_probe(self.probe_progress().await);
         }

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 
 use crate::config::PluginName;
 
-pub struct ReloadMetrics {
+pub(crate) struct ReloadMetrics {
     server: String,
     reloads: Counters<3>,
     last_reload: Labelled<3, Gauge<f64, AtomicU64>>,

@@ -200,7 +200,7 @@ pub struct Private {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Claims {
+pub(crate) struct Claims {
     #[serde(default)]
     pub aud: Vec<String>,
     pub exp: i64,

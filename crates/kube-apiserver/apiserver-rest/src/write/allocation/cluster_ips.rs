@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::write::{WriteContext, create, delete};
 
-pub const DEFAULT_RANGE: &str = "kubernetes";
+pub(crate) const DEFAULT_RANGE: &str = "kubernetes";
 const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 const MANAGER: &str = "ipallocator.k8s.io";

@@ -24,7 +24,7 @@ use super::{Config, Error, Stored};
 
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
-pub struct Encryption {
+pub(crate) struct Encryption {
     prefix: String,
     /// (group, plural) of built-in kinds, by their storage paths.
     builtin: HashMap<String, (String, String)>,
@@ -110,7 +110,7 @@ impl Encryption {
     }
 
     /// Returns false if [`Encryption::decrypt`] would certainly leave the value unchanged.
-    pub fn needs_decryption(&self, stored: &Stored) -> bool {
+    pub(crate) fn needs_decryption(&self, stored: &Stored) -> bool {
         let is_ruled = |rules: &Reloadable<Rules>| !self.providers(&rules.get().0, &stored.key).is_empty();
         stored.value.starts_with(ENCRYPTED_PREFIX) || self.rules.as_ref().is_some_and(is_ruled)
     }
@@ -130,7 +130,7 @@ impl Encryption {
     }
 
     /// After [`Self::decrypt`] has failed, checks that no KMS outage is the reason. Returns the outage as an error.
-    pub async fn confirm_undecryptable(&self, stored: &Stored) -> Result<(), String> {
+    pub(crate) async fn confirm_undecryptable(&self, stored: &Stored) -> Result<(), String> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
         for (prefix, provider) in self.providers(&rules.0, &stored.key) {
             if let (Provider::Kms(kms), Some(sealed)) = (provider, stored.value.strip_prefix(prefix.as_bytes()))
