@@ -46,7 +46,7 @@ impl KeyedMutex {
 
 impl KeyGuard<'_> {
     /// Takes the lock after a conflict. Returns true if it had to wait, in which case the object must be read again.
-    pub async fn lock_after_conflict(&mut self) -> bool {
+    pub(crate) async fn lock_after_conflict(&mut self) -> bool {
         if self.held.is_some() {
             return false;
         }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_loses_waits_and_then_stays_ahead() {
+    async fn a_writer_keeps_the_lock_after_a_conflict() {
         let locks = KeyedMutex::default();
         let (mut a, mut b) = (locks.begin("k").await, locks.begin("k").await);
         assert!(a.lock_after_conflict().await);

@@ -79,7 +79,13 @@ impl Writer {
                 "Preempted" => ("Preempting", Some(reference(scheduler))),
                 _ => ("Scheduling", None),
             };
-            recorder.event_with_action(&reference(about), kind, reason, truncate_note(note), Some(Action { action, related }));
+            recorder.event_with_action(
+                &reference(about),
+                kind,
+                reason,
+                truncate_note(note),
+                Some(Action { action, related }),
+            );
         }
     }
 

@@ -15,10 +15,10 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use self::file::Settings;
 
 /// Plugins that are on by default upstream, but active only with feature gates that cannot be enabled here.
-const GATED: [&str; 1] = ["JobValidation"];
+const GATED_PLUGINS: [&str; 1] = ["JobValidation"];
 
 /// Upstream's deprecated plugins, which are not implemented.
-const MISSING: [&str; 2] = ["AlwaysAdmit", "AlwaysDeny"];
+const UNIMPLEMENTED_PLUGINS: [&str; 2] = ["AlwaysAdmit", "AlwaysDeny"];
 
 /// An admission plugin that flags can enable and disable, by its upstream name.
 ///
@@ -100,7 +100,6 @@ pub struct AdmissionFlags {
     pub(crate) settings: Arc<Settings>,
 }
 
-/// A plugin that a flag names.
 #[derive(Clone, Debug, PartialEq)]
 struct NamedPlugin {
     name: String,
@@ -116,9 +115,9 @@ impl NamedPlugin {
 
 fn enabled_plugin() -> impl TypedValueParser<Value = NamedPlugin> {
     let names = PluginName::value_variants().iter().map(|plugin| plugin.as_str());
-    let missing = MISSING.map(|name| PossibleValue::new(name).hide(true));
-    PossibleValuesParser::new(names.chain(GATED).map(PossibleValue::new).chain(missing)).try_map(|name| {
-        if MISSING.contains(&&*name) {
+    let missing = UNIMPLEMENTED_PLUGINS.map(|name| PossibleValue::new(name).hide(true));
+    PossibleValuesParser::new(names.chain(GATED_PLUGINS).map(PossibleValue::new).chain(missing)).try_map(|name| {
+        if UNIMPLEMENTED_PLUGINS.contains(&&*name) {
             Err("this admission plugin is deprecated upstream and is not implemented")
         } else {
             Ok(NamedPlugin::new(name))
@@ -129,7 +128,7 @@ fn enabled_plugin() -> impl TypedValueParser<Value = NamedPlugin> {
 /// Also accepts the deprecated upstream plugins that are not implemented, and so are always disabled.
 fn disabled_plugin(name: &str) -> Result<NamedPlugin, &'static str> {
     let plugin = NamedPlugin::new(name.to_owned());
-    if plugin.id.is_some() || GATED.contains(&name) || MISSING.contains(&name) {
+    if plugin.id.is_some() || GATED_PLUGINS.contains(&name) || UNIMPLEMENTED_PLUGINS.contains(&name) {
         Ok(plugin)
     } else {
         Err("unknown admission plugin")
@@ -158,7 +157,7 @@ impl AdmissionFlags {
     }
 
     /// Returns whether the plugin runs, by default or because a flag enables it.
-    pub fn is_enabled(&self, plugin: PluginName) -> bool {
+    pub(crate) fn is_enabled(&self, plugin: PluginName) -> bool {
         let is_in = |list: &[NamedPlugin]| list.iter().any(|named| named.id == Some(plugin));
         (plugin.is_enabled_by_default() || is_in(&self.enable_admission_plugins))
             && !is_in(&self.disable_admission_plugins)

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::selector::FieldSelector;
 use api::status::GroupResource;
 use api::table::Resource;
 use api::{ApiError, meta};
 use apiserver_auth::authz;
 use apiserver_model::authz::Attributes;
 use apiserver_model::catalog::Kind;
+use apiserver_model::http::info::equal_fields;
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::user::{AUTHENTICATED, User};
 use apiserver_model::validation;
@@ -61,6 +61,7 @@ impl<'a> Subject<'a> {
         operation: Operation,
         kind: Arc<Kind>,
         named: &Value,
+        dry_run: bool,
     ) -> Self {
         let others = api.catalog().versions(&kind).iter().filter(|other| !Arc::ptr_eq(other, &kind)).cloned().collect();
         let kinds: Vec<Arc<Kind>> = [vec![kind], others].concat();
@@ -88,14 +89,14 @@ impl<'a> Subject<'a> {
             subresource_kind,
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            dry_run: false,
-            options: Value::Null,
+            dry_run,
+            options: write_options(request, operation, dry_run),
             decisions: Decisions::default(),
             kinds,
         }
     }
 
-    pub fn asked(&self) -> RuleAttributes<'_> {
+    pub fn rule_attributes(&self) -> RuleAttributes<'_> {
         RuleAttributes {
             operation: self.operation.name(),
             resources: &self.resources,
@@ -106,8 +107,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the index of the version in which the criteria match this write, if they do.
-    pub fn fits(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
-        let Some(version) = criteria.version(&self.asked()) else { return Ok(None) };
+    pub fn matched_version(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
+        let Some(version) = criteria.version(&self.rule_attributes()) else { return Ok(None) };
         let labelled = |object: &Value| criteria.objects.matches_by(|key| meta::label(object, key));
         // The options of a stream cannot have labels, so no object selector matches them.
         let selected =
@@ -135,17 +136,17 @@ impl<'a> Subject<'a> {
     }
 
     /// Converts an object from the request's version to the version with this index.
-    pub async fn shown(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
+    pub async fn in_version(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
         if version == 0 || self.subresource_kind.is_some() {
             return Ok(object.clone());
         }
         conversion::between_versions(self.api, &self.kinds[0], &self.kinds[version], object.clone()).await
     }
 
-    /// Like [`Self::shown`], and returns null for a missing object.
-    pub async fn shown_or_null(&self, object: Option<&Value>, version: usize) -> Result<Value, ApiError> {
+    /// Like [`Self::in_version`], and returns null for a missing object.
+    pub async fn in_version_or_null(&self, object: Option<&Value>, version: usize) -> Result<Value, ApiError> {
         match object {
-            Some(object) => self.shown(object, version).await,
+            Some(object) => self.in_version(object, version).await,
             None => Ok(Value::Null),
         }
     }
@@ -153,7 +154,7 @@ impl<'a> Subject<'a> {
     /// Decodes and defaults a mutated object, and converts it back to the request's version.
     ///
     /// As upstream, a null that a custom resource's schema forbids stays in it, so that validation rejects it.
-    pub async fn taken(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
+    pub async fn decode_mutated(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
         if let Some(row) = &self.subresource_kind {
             return Ok(ObjectSchema::builtin(row).decode_value(object, FieldValidation::Ignore)?.0);
         }
@@ -187,21 +188,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Sets the options of a create or an update, as the query has them.
-    pub fn take_options(&mut self, kind: &str) {
-        let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
-        if self.dry_run {
-            options["dryRun"] = json!(["All"]);
-        }
-        for field in ["fieldManager", "fieldValidation"] {
-            if let Some(value) = self.request.query.filled(field) {
-                options[field] = value.into();
-            }
-        }
-        self.options = options;
-    }
-
-    pub fn refuse(&self, why: &str) -> ApiError {
+    pub fn forbidden(&self, why: &str) -> ApiError {
         ApiError::forbidden(self.kinds[0].row.group_resource(), &self.name, why)
     }
 
@@ -209,7 +196,7 @@ impl<'a> Subject<'a> {
     pub fn describe(&self, version: usize, uid: &str) -> Map<String, Value> {
         let resource =
             |kind: &Kind| json!({"group": kind.row.group, "version": kind.row.version, "resource": kind.row.plural});
-        let subresource_kind = |kind: &Kind| {
+        let gvk = |kind: &Kind| {
             let row = self.subresource_kind.as_ref().unwrap_or(&kind.row);
             json!({"group": row.group, "version": row.version, "kind": row.kind})
         };
@@ -217,10 +204,10 @@ impl<'a> Subject<'a> {
         let sub = self.request.info.subresource.as_str();
         let members = [
             ("uid", uid.into()),
-            ("kind", subresource_kind(shown)),
+            ("kind", gvk(shown)),
             ("resource", resource(shown)),
             ("subResource", sub.into()),
-            ("requestKind", subresource_kind(own)),
+            ("requestKind", gvk(own)),
             ("requestResource", resource(own)),
             ("requestSubResource", sub.into()),
             ("name", self.name.as_str().into()),
@@ -236,8 +223,8 @@ impl<'a> Subject<'a> {
     /// Returns the variables of `matchConditions`. As upstream, `namespaceObject` is null there, and
     /// `request.resource` is not converted to the matched version.
     pub async fn variables(&self, objects: &Objects, version: usize) -> Result<Variables, ApiError> {
-        let object = self.shown_or_null(objects.object.as_ref(), version).await?;
-        let old = self.shown_or_null(objects.old.as_ref(), version).await?;
+        let object = self.in_version_or_null(objects.object.as_ref(), version).await?;
+        let old = self.in_version_or_null(objects.old.as_ref(), version).await?;
         let mut variables = Variables::default();
         variables.bind("object", &object);
         variables.bind("oldObject", &old);
@@ -295,16 +282,33 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// Returns the options of a create or an update, as the query has them. Other operations get null.
+fn write_options(request: &Request, operation: Operation, dry_run: bool) -> Value {
+    let kind = match operation {
+        Operation::Create => "CreateOptions",
+        Operation::Update => "UpdateOptions",
+        Operation::Delete | Operation::Connect => return Value::Null,
+    };
+    let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
+    if dry_run {
+        options["dryRun"] = json!(["All"]);
+    }
+    for field in ["fieldManager", "fieldValidation"] {
+        if let Some(value) = request.query.non_empty(field) {
+            options[field] = value.into();
+        }
+    }
+    options
+}
+
 fn attributes(check: &Check) -> Attributes {
     let label_selector = check.label_selector.as_str();
     if !check.path.is_empty() {
         return Attributes { verb: check.verb.clone(), path: check.path.clone(), ..Attributes::default() };
     }
     let Check { verb, group, resource, namespace, name, .. } = check;
-    let selector = FieldSelector::parse(&check.field_selector).unwrap_or_default();
-    let equal = selector.terms().iter().filter(|term| !term.negated);
     Attributes {
-        fields: equal.map(|term| (term.field.clone(), term.value.clone())).collect(),
+        fields: equal_fields(&check.field_selector),
         selectors: [check.field_selector.as_str(), label_selector]
             .map(|raw| if raw.is_empty() { Value::Null } else { json!({"rawSelector": raw}) }),
         subresource: check.subresource.clone(),

@@ -1,7 +1,7 @@
 //! Metrics of the PodSecurity plugin.
 
 use api::table::Text;
-use apiserver_model::metrics::{Counters, plain};
+use apiserver_model::metrics::{Counters, family};
 use prometheus_client::registry::Registry;
 use registry::pod_security::{Level, Standard, Version};
 
@@ -14,14 +14,13 @@ pub struct PodSecurityMetrics {
 }
 
 impl PodSecurityMetrics {
-    /// Registers these metrics.
     pub fn register(r: &mut Registry) -> Self {
         let all =
             ["decision", "policy_level", "policy_version", "mode", "request_operation", "resource", "subresource"];
         let [.., operation, resource, subresource] = all;
         let metrics = Self {
-            evaluations: plain(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
-            exemptions: plain(
+            evaluations: family(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
+            exemptions: family(
                 r,
                 "pod_security_exemptions",
                 "Number of requests exempt from PodSecurity admission",
@@ -36,7 +35,7 @@ impl PodSecurityMetrics {
         metrics
     }
 
-    pub fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {
+    pub(crate) fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {
         // Future versions share one series, because a namespace label can name any version.
         let own_minor = u64::from(daemon::emulation::reported().minor());
         let version: Text = match (standard.level, standard.version) {
@@ -50,7 +49,7 @@ impl PodSecurityMetrics {
         self.evaluations.of([decision, level, version, mode, operation, resource, subresource]).inc();
     }
 
-    pub fn exempted(&self, write: Write) {
+    pub(crate) fn exempted(&self, write: Write) {
         self.exemptions.of(write.map(Text::from)).inc();
     }
 }

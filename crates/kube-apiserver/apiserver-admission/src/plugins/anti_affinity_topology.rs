@@ -1,9 +1,9 @@
 //! LimitPodHardAntiAffinityTopology: keeps one pod from excluding others from a whole zone.
 
 use api::{ApiError, meta};
+use apiserver_model::object::items;
 use serde_json::Value;
 
-use super::items;
 use crate::plugin::Attributes;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -16,5 +16,5 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let why = format!(
         "affinity.PodAntiAffinity.RequiredDuringScheduling has TopologyKey {key} but only key {HOSTNAME} is allowed"
     );
-    Err(a.refuse(meta::name(pod), &why))
+    Err(a.forbidden(meta::name(pod), &why))
 }

@@ -12,59 +12,50 @@ use x509_parser::prelude::{FromDer as _, X509Name};
 
 use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 pub(super) const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
-/// Records the requester of a CSR, and runs the enabled certificate checks.
-pub struct Certificates;
-
-impl Plugin for Certificates {
-    const NAME: Option<PluginName> = None;
-
-    /// Sets the requester of a new CSR to the user who creates it.
-    async fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
-        if !is_request(a, "") || a.operation != Operation::Create {
-            return Ok(());
-        }
-        let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
-        let user = a.writer.user;
-        for (field, value) in [("username", &user.name), ("uid", &user.uid)] {
-            spec.remove(field);
-            if !value.is_empty() {
-                spec.insert(field.to_owned(), json!(value));
-            }
-        }
-        spec.insert("groups".to_owned(), json!(user.groups));
-        spec.remove("extra");
-        if !user.extra.is_empty() {
-            spec.insert("extra".to_owned(), json!(user.extra));
-        }
-        Ok(())
+/// Sets the requester of a new CSR to the user who creates it.
+pub fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
+    if !is_request(a, "") || a.operation != Operation::Create {
+        return Ok(());
     }
-
-    async fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
-        let signer = request.pointer("/spec/signerName").and_then(Value::as_str).unwrap_or_default();
-        let old = a.old.unwrap_or(&Value::Null);
-        match a.operation {
-            Operation::Create
-                if is_request(a, "")
-                    && signer == CLIENT_SIGNER
-                    && a.is_on(PluginName::CertificateSubjectRestriction) =>
-            {
-                subject(a, request)
-            }
-            Operation::Update if is_request(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
-                permitted(a, request, signer, "approve")
-            }
-            Operation::Update
-                if is_request(a, "status") && is_signed(old, request) && a.is_on(PluginName::CertificateSigning) =>
-            {
-                permitted(a, request, signer, "sign")
-            }
-            _ => Ok(()),
+    let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
+    let user = a.writer.user;
+    for (field, value) in [("username", &user.name), ("uid", &user.uid)] {
+        spec.remove(field);
+        if !value.is_empty() {
+            spec.insert(field.to_owned(), json!(value));
         }
+    }
+    spec.insert("groups".to_owned(), json!(user.groups));
+    spec.remove("extra");
+    if !user.extra.is_empty() {
+        spec.insert("extra".to_owned(), json!(user.extra));
+    }
+    Ok(())
+}
+
+pub fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+    let signer = request.pointer("/spec/signerName").and_then(Value::as_str).unwrap_or_default();
+    let old = a.old.unwrap_or(&Value::Null);
+    match a.operation {
+        Operation::Create
+            if is_request(a, "") && signer == CLIENT_SIGNER && a.is_on(PluginName::CertificateSubjectRestriction) =>
+        {
+            check_subject(a, request)
+        }
+        Operation::Update if is_request(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
+            check_signer_permission(a, request, signer, "approve")
+        }
+        Operation::Update
+            if is_request(a, "status") && is_signer_update(old, request) && a.is_on(PluginName::CertificateSigning) =>
+        {
+            check_signer_permission(a, request, signer, "sign")
+        }
+        _ => Ok(()),
     }
 }
 
@@ -73,7 +64,7 @@ fn is_request(a: &Attributes<'_>, subresource: &str) -> bool {
 }
 
 /// Returns whether the update is a signer's: it changes the certificate, or the conditions that report a failure.
-fn is_signed(old: &Value, new: &Value) -> bool {
+fn is_signer_update(old: &Value, new: &Value) -> bool {
     ["certificate", "conditions"].iter().any(|field| old["status"][field] != new["status"][field])
 }
 
@@ -86,12 +77,12 @@ pub(super) fn may_act_for_signer(a: &Attributes<'_>, signer: &str, verb: &str) -
     })
 }
 
-fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
+fn check_signer_permission(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
     if may_act_for_signer(a, signer, verb) {
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(a.refuse(meta::name(request), &why))
+    Err(a.forbidden(meta::name(request), &why))
 }
 
 /// Returns whether the subject of the requested certificate passes a test.
@@ -104,13 +95,13 @@ pub fn subject_is(
     let pem = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
     let block = Pem::iter_from_buffer(&pem).next().and_then(Result::ok);
     let parsed = block.as_ref().and_then(|block| X509CertificationRequest::from_der(&block.contents).ok());
-    let (_, parsed) = parsed.ok_or_else(|| a.refuse(meta::name(request), "could not parse CSR"))?;
+    let (_, parsed) = parsed.ok_or_else(|| a.forbidden(meta::name(request), "could not parse CSR"))?;
     Ok(holds(&parsed.certification_request_info.subject))
 }
 
 /// Rejects a client certificate request for the group `system:masters`.
-fn subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
-    let refuse = |why: &str| Err(a.refuse(meta::name(request), why));
+fn check_subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+    let refuse = |why: &str| Err(a.forbidden(meta::name(request), why));
     // Ignore zero bytes, because some ASN.1 string types use several bytes per character.
     let is_masters = |group: &[u8]| group.iter().filter(|byte| **byte != 0).eq(MASTERS.as_bytes());
     if subject_is(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {

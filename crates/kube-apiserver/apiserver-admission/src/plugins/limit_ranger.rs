@@ -5,32 +5,25 @@ use k8s_openapi::api::core::v1::{LimitRange, Pod};
 use registry::limits;
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
-/// Enforces the limits of LimitRanges. The mutating phase is [`apply_defaults`].
-pub struct LimitRanger;
-
-impl Plugin for LimitRanger {
-    const NAME: Option<PluginName> = Some(PluginName::LimitRanger);
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        let claims =
-            a.kind.is("", "persistentvolumeclaims") && a.subresource.is_empty() && a.operation != Operation::Delete;
-        if !(claims || is_pod(a)) || a.old.is_some_and(meta::is_deleting) {
-            return Ok(());
-        }
-        for range in ranges(a, object).await? {
-            let checked = if claims {
-                limits::check_claim(&range, &codec::from_value(object).map_err(ApiError::internal)?)
-            } else {
-                limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
-            };
-            checked.map_err(|why| a.refuse(meta::name(object), &why))?;
-        }
-        Ok(())
+/// Enforces the limits. The mutating phase is [`apply_defaults`].
+pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    let claims =
+        a.kind.is("", "persistentvolumeclaims") && a.subresource.is_empty() && a.operation != Operation::Delete;
+    if !(claims || is_pod(a)) || a.old.is_some_and(meta::is_deleting) {
+        return Ok(());
     }
+    for range in ranges(a, object).await? {
+        let checked = if claims {
+            limits::check_claim(&range, &codec::from_value(object).map_err(ApiError::internal)?)
+        } else {
+            limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
+        };
+        checked.map_err(|why| a.forbidden(meta::name(object), &why))?;
+    }
+    Ok(())
 }
 
 /// Sets the requests and limits that containers omit. Returns whether the pod changed.
@@ -40,7 +33,7 @@ pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bo
         return Ok(false);
     }
     let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
-    let changed = limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))?;
+    let changed = limits::default(&ranges, &mut pod).map_err(|why| a.forbidden(meta::name_or_prefix(object), &why))?;
     if changed {
         *object = codec::to_value(&pod).map_err(ApiError::internal)?;
     }
@@ -55,7 +48,7 @@ fn is_pod(a: &Attributes<'_>) -> bool {
 
 async fn ranges(a: &Attributes<'_>, object: &Value) -> Result<Vec<LimitRange>, ApiError> {
     let cache = a.listers.cached("limitranges");
-    a.listers.caches().own_writes(cache).await?;
+    a.listers.caches().wait_for_own_writes(cache).await?;
     if cache.is_empty() {
         return Ok(Vec::new());
     }

@@ -9,9 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use registry::pod_security::{self, Level, PREFIX, Policy, Standard};
 use serde_json::Value;
 
-use crate::config::PluginName;
 use crate::operation::Operation;
-use crate::plugin::{Attributes, Plugin};
+use crate::plugin::Attributes;
 
 /// The workload resources, each with the pointer to its pod template.
 pub(super) const TEMPLATES: [(&str, &str, &str); 8] = [
@@ -25,39 +24,32 @@ pub(super) const TEMPLATES: [(&str, &str, &str); 8] = [
     ("batch", "cronjobs", "/spec/jobTemplate/spec/template"),
 ];
 
-/// Enforces the Pod Security Standards.
-pub struct PodSecurity;
-
-impl Plugin for PodSecurity {
-    const NAME: Option<PluginName> = Some(PluginName::PodSecurity);
-
-    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-        if a.operation == Operation::Delete {
-            return Ok(());
-        }
-        if a.kind.is("", "namespaces") && a.subresource.is_empty() {
-            return check_namespace(a, object);
-        }
-        if a.kind.is("", "pods") {
-            // Other updates are not evaluated, so the plugin's metrics do not count them.
-            return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
-        }
-        let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
-        if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
-            && let Some(policy) = policy(a, object, template)
-        {
-            advise(a, policy, &mut LazyPod::new(template))?;
-        }
-        Ok(())
+pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    if a.operation == Operation::Delete {
+        return Ok(());
     }
+    if a.kind.is("", "namespaces") && a.subresource.is_empty() {
+        return check_namespace(a, object);
+    }
+    if a.kind.is("", "pods") {
+        // Other updates are not evaluated, so the plugin's metrics do not count them.
+        return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
+    }
+    let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
+    if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
+        && let Some(policy) = policy(a, object, template)
+    {
+        audit_and_warn(a, policy, &mut LazyPod::new(template))?;
+    }
+    Ok(())
 }
 
 /// Returns the policy of the object's namespace, or `None` if the pod is exempt.
 fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     let (settings, name) = (&a.flags.settings.pod_security, meta::namespace(object));
     if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
-        note(a, "exempt", || why.to_owned());
-        a.pod_security_metrics.exempted(counted_as(a));
+        annotate_audit(a, "exempt", || why.to_owned());
+        a.pod_security_metrics.exempted(metric_labels(a));
         return None;
     }
     let namespace = a.listers.cached("namespaces").get(name);
@@ -69,7 +61,7 @@ fn effective(a: &Attributes<'_>, standard: Standard) -> Standard {
     standard.at(a.listers.builtin().features.version())
 }
 
-fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
+fn metric_labels(a: &Attributes<'_>) -> [&'static str; 3] {
     [
         if a.old.is_none() { "create" } else { "update" },
         if a.kind.is("", "pods") { "pod" } else { "controller" },
@@ -77,7 +69,7 @@ fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
     ]
 }
 
-fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
+fn annotate_audit(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
     if let Some(request) = a.writer.request {
         request.audit(|audit_context| audit_context.annotate(format!("{PREFIX}{key}"), value()));
     }
@@ -85,28 +77,28 @@ fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
 
 fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
-    note(a, "enforce-policy", || policy.enforce.to_string());
+    annotate_audit(a, "enforce-policy", || policy.enforce.to_string());
     let lazy = &mut LazyPod::new(pod);
     let found = lazy.findings(effective(a, policy.enforce))?;
-    a.pod_security_metrics.evaluated(counted_as(a), "enforce", policy.enforce, found.is_empty());
+    a.pod_security_metrics.evaluated(metric_labels(a), "enforce", policy.enforce, found.is_empty());
     if found.is_empty() {
-        return advise(a, policy, lazy);
+        return audit_and_warn(a, policy, lazy);
     }
-    advise(a, Policy { audit: policy.audit, ..Policy::default() }, lazy)?;
-    Err(a.refuse(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
+    audit_and_warn(a, Policy { audit: policy.audit, ..Policy::default() }, lazy)?;
+    Err(a.forbidden(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
 }
 
 /// Reports violations of the audit and warn modes.
-fn advise(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
+fn audit_and_warn(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
     let mut words = |mode: &'static str, standard: Standard| {
         let found = pod.findings(effective(a, standard))?;
         if found.is_empty() {
             return Ok(None);
         }
-        a.pod_security_metrics.evaluated(counted_as(a), mode, standard, false);
+        a.pod_security_metrics.evaluated(metric_labels(a), mode, standard, false);
         Ok::<_, ApiError>(Some(format!("would violate PodSecurity \"{standard}\": {found}")))
     };
-    words("audit", policy.audit)?.into_iter().for_each(|words| note(a, "audit-violations", || words));
+    words("audit", policy.audit)?.into_iter().for_each(|words| annotate_audit(a, "audit-violations", || words));
     words("warn", policy.warn)?.into_iter().for_each(|words| a.writer.warn(words));
     Ok(())
 }

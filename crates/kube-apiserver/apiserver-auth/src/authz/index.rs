@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 const METRICS_READER: &str = "system:aggregated-metrics-reader";
 const BUILT_IN_METRICS_READER: &str = "coxswain:aggregated-metrics-reader";
 
-pub struct Sources {
+pub(crate) struct Sources {
     pub roles: Arc<Cache>,
     pub cluster_roles: Arc<Cache>,
     pub role_bindings: Arc<Cache>,
@@ -43,7 +43,7 @@ struct Binding {
     role_ref: RoleRef,
 }
 
-/// What a binding gives to its subjects.
+/// A binding, as the index lists it under each of its subjects.
 #[derive(Debug)]
 pub struct Grant {
     binding: Binding,
@@ -59,12 +59,12 @@ impl Grant {
             namespace => ("RoleBinding", format!("{}/{namespace}", self.name)),
         };
         let role = &self.binding.role_ref;
-        let to = self.binding.subjects.iter().flatten().find_map(|subject| self.naming(subject, user));
+        let to = self.binding.subjects.iter().flatten().find_map(|subject| self.describe_subject(subject, user));
         format!("{kind} {name:?} of {} {:?} to {}", role.kind, role.name, to.unwrap_or_default())
     }
 
     /// Formats the subject, if it matches the user.
-    fn naming(&self, subject: &Subject, user: &User) -> Option<String> {
+    fn describe_subject(&self, subject: &Subject, user: &User) -> Option<String> {
         let Subject { kind, name, .. } = subject;
         if kind == "ServiceAccount" {
             let namespace = self.namespace_of(subject);
@@ -103,25 +103,28 @@ pub struct Index {
 
 impl Index {
     /// Returns the index of the current objects. The caller must have read `versions` before this call.
-    pub fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
+    pub(crate) fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
         let (mut next, [roles, cluster_roles, bindings, cluster_bindings]) =
             (Self { versions, ..self.clone() }, self.versions);
         if [cluster_roles, cluster_bindings] != [versions[1], versions[3]] {
             next.cluster =
-                self.cluster.renewed(&sources.cluster_roles.all(), &sources.cluster_role_bindings.all()).into();
+                self.cluster.rebuilt(&sources.cluster_roles.all(), &sources.cluster_role_bindings.all()).into();
         }
-        for namespace in self.touched(&sources.roles, roles).union(&self.touched(&sources.role_bindings, bindings)) {
+        for namespace in self
+            .changed_namespaces(&sources.roles, roles)
+            .union(&self.changed_namespaces(&sources.role_bindings, bindings))
+        {
             let [roles, bindings] = [&sources.roles, &sources.role_bindings].map(|cache| cache.in_namespace(namespace));
             let old = next.namespaced.remove(namespace).unwrap_or_default();
             if !(namespace.is_empty() || roles.is_empty() && bindings.is_empty()) {
-                next.namespaced.insert(namespace.clone(), old.renewed(&roles, &bindings).into());
+                next.namespaced.insert(namespace.clone(), old.rebuilt(&roles, &bindings).into());
             }
         }
         next
     }
 
     /// The namespaces in which something may have changed since a revision.
-    fn touched(&self, cache: &Cache, since: u64) -> BTreeSet<Arc<str>> {
+    fn changed_namespaces(&self, cache: &Cache, since: u64) -> BTreeSet<Arc<str>> {
         let namespaces = |entries: Vec<Arc<Entry>>| entries.into_iter().map(|entry| entry.namespace().into());
         match cache.changed_since(since) {
             Some(changed) => namespaces(changed).collect(),
@@ -143,14 +146,14 @@ impl Index {
     }
 
     /// Returns the user's grants, cluster-wide and in `namespace`.
-    pub fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
+    pub(crate) fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
         let within = self.namespaced.get(namespace);
         std::iter::once(&self.cluster).chain(within).flat_map(move |scope| scope.of(user))
     }
 }
 
 impl Scope {
-    fn renewed(&self, roles: &[Arc<Entry>], bindings: &[Arc<Entry>]) -> Self {
+    fn rebuilt(&self, roles: &[Arc<Entry>], bindings: &[Arc<Entry>]) -> Self {
         let grant =
             |entry: &Entry, binding| Grant { binding, name: entry.name().into(), namespace: entry.namespace().into() };
         let (mut next, bindings) = (Self::default(), decode(bindings, &self.bindings, grant));

@@ -1,12 +1,12 @@
 //! The served kinds. Each has a row of the resource table, a strategy and a storage path.
 
 pub mod converter;
-pub mod custom_strategy;
-pub mod default_strategy;
+mod custom_strategy;
+mod default_strategy;
 pub mod documents;
-pub mod packed_document;
+pub(crate) mod packed_document;
 pub mod packed_schema;
-pub mod reset_fields;
+mod reset_fields;
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -38,7 +38,7 @@ pub struct Kind {
     /// The model of its protobuf message, if it has one.
     pub message: Option<Node>,
     /// The storage version, if it is another one, and how objects are converted from it.
-    pub kept: Option<(Arc<Kind>, VersionConversion)>,
+    pub stored_as: Option<(Arc<Kind>, VersionConversion)>,
     pub custom: Option<Arc<Custom>>,
     /// The conversion webhook, which all versions of a kind share.
     pub converter: Option<Arc<Converter>>,
@@ -90,10 +90,10 @@ pub enum VersionConversion {
 }
 
 impl Kind {
-    fn converted(row: &Arc<Resource>, kept: &Arc<Kind>, conversion: Conversion) -> Self {
-        let features = kept.features;
-        let kept = (kept.clone(), VersionConversion::Builtin(conversion));
-        Self { storage_path: kept.0.storage_path.clone(), kept: Some(kept), ..Self::new(row, features) }
+    fn converted(row: &Arc<Resource>, stored_as: &Arc<Kind>, conversion: Conversion) -> Self {
+        let features = stored_as.features;
+        let stored_as = (stored_as.clone(), VersionConversion::Builtin(conversion));
+        Self { storage_path: stored_as.0.storage_path.clone(), stored_as: Some(stored_as), ..Self::new(row, features) }
     }
 
     fn new(row: &Arc<Resource>, features: Features) -> Self {
@@ -110,7 +110,7 @@ impl Kind {
             storage_path,
             resets: ResetFields::of(row),
             message,
-            kept: None,
+            stored_as: None,
             custom: None,
             converter: None,
             features,
@@ -119,21 +119,21 @@ impl Kind {
         }
     }
 
-    /// One version of a custom resource; `kept` is the one in which its objects are stored, if that is another.
+    /// Creates one version of a custom resource. `stored_as` is the storage version, if that is another one.
     pub fn custom(
         row: Resource,
         custom: Arc<Custom>,
-        kept: Option<Arc<Kind>>,
+        stored_as: Option<Arc<Kind>>,
         converter: Option<Arc<Converter>>,
     ) -> Self {
-        let turn = || if converter.is_some() { VersionConversion::Webhook } else { VersionConversion::Renamed };
+        let conversion = || if converter.is_some() { VersionConversion::Webhook } else { VersionConversion::Renamed };
         Self {
-            storage_path: storage_path_of_custom(&row.group, &row.plural),
+            storage_path: format!("{}/{}", row.group, row.plural),
             resets: ResetFields::of(&row),
             strategy: Strategy::Custom(CustomStrategy::new(&row, custom.clone())),
             row: Arc::new(row),
             message: None,
-            kept: kept.map(|kept| (kept, turn())),
+            stored_as: stored_as.map(|stored_as| (stored_as, conversion())),
             custom: Some(custom),
             converter,
             features: Features::DEFAULT,
@@ -158,7 +158,7 @@ impl Kind {
 
     /// Applies the current CRD to a stored object, and returns it if that changes it. An object that only the webhook
     /// can convert stays in its version.
-    pub fn refreshed(&self, stored: &Value) -> Option<Value> {
+    pub fn apply_current_schema(&self, stored: &Value) -> Option<Value> {
         let custom = self.custom.as_ref()?;
         let same_version = stored["apiVersion"] == *self.row.api_version();
         if same_version && stored["kind"] == *self.row.kind && custom.is_current(stored) {
@@ -202,45 +202,44 @@ impl Kind {
         matches!(&self.strategy, Strategy::Custom(rules) if rules.is_terminating())
     }
 
-    /// Returns the kind in its storage version.
     pub fn storage_kind(&self) -> &Kind {
-        self.kept.as_ref().map_or(self, |(kept, _)| kept)
+        self.stored_as.as_ref().map_or(self, |(stored_as, _)| stored_as)
     }
 
     /// Returns the storage version if writes are validated in it. Custom resources are validated in the version of the
     /// request.
     pub fn validated_as(&self) -> Option<&Kind> {
-        self.kept.as_ref().filter(|_| self.custom.is_none()).map(|(kept, _)| &**kept)
+        self.stored_as.as_ref().filter(|_| self.custom.is_none()).map(|(stored_as, _)| &**stored_as)
     }
 
     /// Returns whether objects are stored in another version, and converted without a webhook.
     pub fn converts_locally(&self) -> bool {
-        self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, VersionConversion::Webhook))
+        self.stored_as.as_ref().is_some_and(|(_, conversion)| !matches!(conversion, VersionConversion::Webhook))
     }
 
     /// Converts a stored object to the version of this kind.
-    pub fn served(&self, kept: Value) -> Value {
-        match &self.kept {
-            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_storage)(kept),
+    pub fn served(&self, stored: Value) -> Value {
+        match &self.stored_as {
+            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_storage)(stored),
             Some((_, VersionConversion::Renamed)) => {
-                let mut object = kept;
+                let mut object = stored;
                 if let Some(custom) = &self.custom {
                     custom.prune(&mut object);
                 }
                 self.row.set_type(&mut object);
                 object
             }
-            Some((_, VersionConversion::Webhook)) | None => kept,
+            Some((_, VersionConversion::Webhook)) | None => stored,
         }
     }
 
     /// Converts an object to its storage version.
     pub fn to_storage(&self, served: Value) -> Value {
-        match &self.kept {
+        match &self.stored_as {
             Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_storage)(served),
-            Some((kept, VersionConversion::Renamed)) => {
+            Some((stored_as, VersionConversion::Renamed)) => {
                 let mut object = served;
-                kept.row.set_type(&mut object);
+                stored_as.row.set_type(&mut object);
                 object
             }
             Some((_, VersionConversion::Webhook)) | None => served,
@@ -248,11 +247,11 @@ impl Kind {
     }
 
     /// Like [`Self::served`], for an encoded object.
-    pub fn served_bytes(&self, kept: &Bytes) -> Bytes {
+    pub fn served_bytes(&self, stored: &Bytes) -> Bytes {
         if !self.converts_locally() {
-            return kept.clone();
+            return stored.clone();
         }
-        let value: Value = serde_json::from_slice(kept).unwrap_or_default();
+        let value: Value = serde_json::from_slice(stored).unwrap_or_default();
         object::served(&self.served(value))
     }
 
@@ -273,11 +272,6 @@ fn storage_path(group: &str, plural: &str) -> String {
         ("apiextensions.k8s.io" | "apiregistration.k8s.io", _) => format!("{group}/{plural}"),
         _ => plural.to_owned(),
     }
-}
-
-/// Custom resources are stored under their group.
-fn storage_path_of_custom(group: &str, plural: &str) -> String {
-    format!("{group}/{plural}")
 }
 
 /// An immutable set of all kinds. Adding or removing a kind makes a new catalog.
@@ -313,8 +307,8 @@ impl Catalog {
         let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row, features))).collect();
         for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {
             let (group, version, plural) = conversion.storage;
-            let kept = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
-            kinds.push(Arc::new(Kind::converted(row, kept.expect("it is in the table"), conversion)));
+            let stored_as = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
+            kinds.push(Arc::new(Kind::converted(row, stored_as.expect("it is in the table"), conversion)));
         }
         Self {
             table,
@@ -337,9 +331,9 @@ impl Catalog {
     }
 
     /// Returns the stored kinds that are served in no version.
-    pub fn unreachable(&self) -> impl Iterator<Item = &Arc<Kind>> {
+    pub fn unserved_kinds(&self) -> impl Iterator<Item = &Arc<Kind>> {
         let is_served = |kind: &Kind| self.table.rows().iter().any(|row| kind.is(&row.group, &row.plural));
-        self.disabled.iter().filter(move |kind| kind.kept.is_none() && !is_served(kind))
+        self.disabled.iter().filter(move |kind| kind.stored_as.is_none() && !is_served(kind))
     }
 
     /// Returns a catalog that adds these custom resources.
@@ -369,13 +363,19 @@ impl Catalog {
         self.by_plural.get(plural)?.iter().find(|kind| kind.row.group == group && kind.row.version == version)
     }
 
-    /// Every kind that is kept in the store.
+    /// Finds a kind by the `apiVersion` and `kind` of its objects.
+    pub fn by_type(&self, api_version: &str, kind: &str) -> Option<&Arc<Kind>> {
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        self.find(group, version, &self.table.by_kind(group, version, kind)?.plural)
+    }
+
+    /// Returns every stored kind, in its storage version.
     pub fn stored(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
         self.by_plural
             .values()
             .flatten()
             .chain(&self.disabled)
-            .filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none())
+            .filter(|k| k.row.verbs == Verbs::Stored && k.stored_as.is_none())
             .cloned()
     }
 }

@@ -6,7 +6,7 @@ use daemon::yaml_scalars::{self, OddDecimal};
 use serde_json::Value;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
-use super::body::MAX_BODY;
+use super::body::MAX_BODY_BYTES;
 
 /// The most nodes in a document with its aliases expanded. Each takes up to 300 bytes of memory.
 const MAX_NODES: usize = 250_000;
@@ -48,7 +48,7 @@ pub fn duplicate_keys(yaml: &str) -> Option<String> {
 
 /// Aliases are limited by their expanded size, not by their number per anchor.
 fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
-    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY };
+    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY_BYTES };
     let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: repeated, budget: bounds };
     serde_saphyr::from_str_with_options(text, options)
 }

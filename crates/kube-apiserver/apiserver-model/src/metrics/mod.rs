@@ -64,23 +64,19 @@ impl<const N: usize> EncodeLabelSet for Labels<N> {
     }
 }
 
-/// A family of counters with `N` labels.
 pub type Counters<const N: usize> = Labelled<N, Counter>;
 
-/// A family of gauges with `N` labels.
 pub type Gauges<const N: usize> = Labelled<N, Gauge>;
 
-/// A family of histograms with `N` labels.
 pub type Histograms<const N: usize> = Labelled<N, Histogram, Buckets>;
 
 impl<const N: usize, M: Clone, C: MetricConstructor<M>> Labelled<N, M, C> {
-    /// Removes all series.
     pub fn clear(&self) {
         self.series.0.write().clear();
     }
 
     /// Removes the series whose `group` and `resource` labels `is_gone` selects.
-    pub fn forget(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
+    pub fn remove_resources(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
         let [group, resource] = ["group", "resource"].map(|label| self.names.iter().position(|name| *name == label));
         let Some((group, resource)) = group.zip(resource) else { return };
         let mut series = self.series.0.write();
@@ -110,7 +106,7 @@ impl MetricConstructor<Histogram> for Buckets {
 }
 
 /// Registers a family of counters or gauges. The exposition adds `_total` to the name of a counter.
-pub fn plain<const N: usize, M>(
+pub fn family<const N: usize, M>(
     registry: &mut Registry,
     name: &str,
     help: &str,
@@ -124,7 +120,6 @@ where
     Labelled { names, series, constructor: M::default }
 }
 
-/// Registers a family of histograms.
 pub fn histograms<const N: usize>(
     registry: &mut Registry,
     name: &str,
@@ -137,8 +132,7 @@ pub fn histograms<const N: usize>(
     Labelled { names, series, constructor: Buckets(buckets) }
 }
 
-/// Formats a boolean as a label value.
-pub fn truth(value: bool) -> Text {
+pub fn bool_label(value: bool) -> Text {
     if value { "true" } else { "false" }.into()
 }
 

@@ -4,18 +4,16 @@
 use api::{ApiError, meta};
 use apiserver_auth::authz::bootstrap::{self, AUTOUPDATE};
 use apiserver_auth::authz::rules;
-use apiserver_model::catalog::Kind;
+use apiserver_model::object::push;
 use apiserver_model::options::Deletion;
-use apiserver_model::user::User;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects;
 use futures::future::{BoxFuture, FutureExt as _};
-use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::write::update::{self, Ownership, Rules, Target};
+use crate::write::update::{self, Target};
 use crate::write::{WriteContext, create, delete, loopback};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
@@ -39,9 +37,9 @@ pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> 
 /// Creates bindings without autoupdate only once: deleting `kubeadm:cluster-admins` is how `admin.conf` is revoked.
 async fn ensure_cluster_bindings(api: &dyn WriteContext, all: &[ClusterRoleBinding]) -> Result<(), ApiError> {
     let (plural, marked) = ("clusterrolebindings", "cluster-admin");
-    let (initial, mut others): (Vec<_>, Vec<_>) = all.iter().map(|binding| json!(binding)).partition(is_left_alone);
+    let (initial, mut others): (Vec<_>, Vec<_>) = all.iter().map(|binding| json!(binding)).partition(is_opted_out);
     let current = objects::current(api, api.kind(GROUP, "v1", plural), "", marked).await?;
-    if current.is_none_or(|it| meta::annotation(&it.value, INITIALIZED).is_none() && !is_left_alone(&it.value)) {
+    if current.is_none_or(|it| meta::annotation(&it.value, INITIALIZED).is_none() && !is_opted_out(&it.value)) {
         ensure_all(api, plural, &initial).await?;
     }
     for binding in others.iter_mut().filter(|binding| meta::name(binding) == marked) {
@@ -72,10 +70,9 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
     let kind = api.kind(GROUP, "v1", plural);
     let wanted = serde_json::to_value(wanted).map_err(ApiError::internal)?;
     let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
-    let user = User::loopback();
-    let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
+    let writer = Writer::loopback();
     let mut current = objects::current(api, kind, &namespace, &name).await?;
-    if current.as_ref().is_some_and(|old| is_left_alone(&old.value) || is_left_alone(&wanted)) {
+    if current.as_ref().is_some_and(|old| is_opted_out(&old.value) || is_opted_out(&wanted)) {
         return Ok(());
     }
     // The built-in subjects, which may include all users, must not get a different role. `roleRef` is immutable, so the
@@ -92,22 +89,18 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
             _ => Ok(()),
         };
     }
-    let target = whole(kind, &namespace, &name);
+    let target = Target::new(kind, &namespace, &name);
     update::update(api, &writer, &target, &|old| Ok(reconciled(old, &wanted))).await.map(drop)
 }
 
-fn whole<'a>(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Target<'a> {
-    Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Ownership::Changes }
-}
-
-fn is_left_alone(object: &Value) -> bool {
+fn is_opted_out(object: &Value) -> bool {
     meta::annotation(object, AUTOUPDATE) == Some("false")
 }
 
 /// Returns the existing object, extended by everything in the built-in one.
 fn reconciled(old: &Value, wanted: &Value) -> Value {
     let mut new = old.clone();
-    if is_left_alone(old) {
+    if is_opted_out(old) {
         return new;
     }
     for field in ["labels", "annotations"] {
@@ -146,13 +139,7 @@ fn restore_aggregation(role: &mut Value, wanted: &Value) {
 }
 
 fn append(list: &mut Value, more: Vec<Value>) {
-    if more.is_empty() {
-        return;
-    }
-    match list.as_array_mut() {
-        Some(list) => list.extend(more),
-        None => *list = more.into(),
-    }
+    more.into_iter().for_each(|item| push(list, item));
 }
 
 fn missing_rules(have: &Value, wanted: &Value) -> Vec<Value> {
@@ -168,15 +155,14 @@ async fn aggregate_all(api: &dyn WriteContext) {
     let kind = api.kind(GROUP, "v1", "clusterroles");
     let entries = api.cached("clusterroles").all();
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
-    let user = User::loopback();
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = api::rbac::aggregated_rules(role, &Vec::from_iter(&roles));
-        if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
+        if has_same_rules(role.rules.as_deref().unwrap_or_default(), &rules) {
             continue;
         }
         let name = role.metadata.name.clone().unwrap_or_default();
-        let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-        let target = whole(kind, "", &name);
+        let writer = Writer::loopback();
+        let target = Target::new(kind, "", &name);
         let fill = |old: &Value| {
             let mut new = old.clone();
             if role.metadata.resource_version.as_deref() == Some(api::meta::resource_version(old)) {
@@ -192,7 +178,7 @@ async fn aggregate_all(api: &dyn WriteContext) {
 
 /// Compares rules ignoring order, because upstream's controller orders them differently for roles that aggregate each
 /// other.
-fn has_just(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
+fn has_same_rules(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
     have.len() == distinct.len() && distinct.iter().all(|rule| have.contains(rule))
 }
 
@@ -223,10 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn another_order_is_no_reason_to_write() {
+    fn reordered_rules_are_not_rewritten() {
         let rules =
             |verbs: [&str; 2]| verbs.map(|verb| PolicyRule { verbs: vec![verb.into()], ..PolicyRule::default() });
-        assert!(has_just(&rules(["b", "a"]), &rules(["a", "b"])));
-        assert!(!has_just(&rules(["a", "a"]), &rules(["a", "b"])));
+        assert!(has_same_rules(&rules(["b", "a"]), &rules(["a", "b"])));
+        assert!(!has_same_rules(&rules(["a", "a"]), &rules(["a", "b"])));
     }
 }

@@ -21,7 +21,7 @@ use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-pub use self::forward::{get, page, refusal, reply, stream, tunnel};
+pub use self::forward::{get, kubelet_error, page, reply, stream, tunnel};
 pub use self::links::LinkRewriter;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,14 +60,8 @@ pub struct Backend {
 }
 
 impl Backend {
-    pub fn new(kubelet: Arc<ClientConfig>, unverified: Arc<ClientConfig>) -> Self {
-        Self { kubelet, unverified, dialer: Dialer::default() }
-    }
-
-    /// Opens all connections with an egress dialer.
-    #[must_use]
-    pub fn via(self, dialer: Dialer) -> Self {
-        Self { dialer, ..self }
+    pub fn new(kubelet: Arc<ClientConfig>, unverified: Arc<ClientConfig>, dialer: Dialer) -> Self {
+        Self { kubelet, unverified, dialer }
     }
 
     /// Sends one request over a connection of its own.

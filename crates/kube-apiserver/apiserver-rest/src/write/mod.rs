@@ -8,12 +8,10 @@ pub mod create;
 pub mod delete;
 pub(crate) mod deps;
 pub mod loopback;
-pub mod managed_fields;
+pub(crate) mod managed_fields;
 mod owners;
 pub(crate) mod pending;
 pub mod update;
-
-use std::ops::Deref;
 
 use api::field::Path;
 use api::table::Sub;
@@ -23,7 +21,7 @@ use apiserver_admission::dynamic::registration;
 use apiserver_model::blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::metrics::validation::PanicGuard;
-use apiserver_model::validation::{self, refuse};
+use apiserver_model::validation::{self, require_valid};
 use apiserver_request::request::Writer;
 use apiserver_storage::conversion;
 use apiserver_storage::keyed_mutex::KeyedMutex;
@@ -41,7 +39,7 @@ async fn unchanged_once_stored(
     new: &Value,
     old: &Value,
 ) -> Result<Option<Value>, ApiError> {
-    if kind.custom.is_none() || kind.kept.is_none() || !spec_changed(kind, new, old) {
+    if kind.custom.is_none() || kind.stored_as.is_none() || !spec_changed(kind, new, old) {
         return Ok(None);
     }
     let Some(stored) = objects.in_stored_version(kind, new).await? else { return Ok(None) };
@@ -54,29 +52,14 @@ pub trait WriteContext: Storage + AdmissionContext {
     /// Returns the locks that serialize conflicting writers of one object.
     fn write_locks(&self) -> &KeyedMutex;
 
-    /// Returns the allocator of ClusterIPs and NodePorts.
     fn services(&self) -> &ServiceAllocator;
 
     /// Returns whether the GenericWorkload feature gate is enabled.
     fn generic_workload(&self) -> bool;
 }
 
-impl<P: Deref<Target: WriteContext> + Send + Sync> WriteContext for P {
-    fn write_locks(&self) -> &KeyedMutex {
-        (**self).write_locks()
-    }
-
-    fn services(&self) -> &ServiceAllocator {
-        (**self).services()
-    }
-
-    fn generic_workload(&self) -> bool {
-        (**self).generic_workload()
-    }
-}
-
 /// Drops the fields whose gates are off.
-pub fn drop_gated(generic_workload: bool, kind: &Kind, new: &mut Value, old: Option<&Value>) {
+pub(crate) fn drop_gated(generic_workload: bool, kind: &Kind, new: &mut Value, old: Option<&Value>) {
     if !generic_workload && kind.custom.is_none() {
         registry::kinds::pod_group::drop_membership(new, old);
     }
@@ -109,7 +92,6 @@ fn validate_draft(kind: &Kind, new: &mut Draft, old: Option<&Value>, ctx: &Conte
     finish_validation(kind, new, old, ctx, checked, decoded)
 }
 
-/// Applies the kind's defaults.
 pub(crate) fn defaulted(kind: &Kind, object: Value) -> Result<Draft, ApiError> {
     Draft::defaulted(&*kind.strategy, object).map_err(|e| validation::decode_error(&kind.row, &e))
 }
@@ -151,7 +133,7 @@ fn finish_validation(
         errors.extend(faults);
         warnings.extend(more);
     }
-    refuse(kind, new, &errors).map(|()| warnings)
+    require_valid(kind, new, &errors).map(|()| warnings)
 }
 
 fn known_finalizers(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {
@@ -178,7 +160,7 @@ fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
 }
 
 /// Returns whether the write increments the generation: it changes anything but metadata and a status subresource.
-pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
+pub(crate) fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
     if kind.is("scheduling.k8s.io", "priorityclasses") {
         return false;
     }

@@ -1,4 +1,4 @@
-//! The watch cache: every object of one resource as shared bytes beside a small parsed index, and the recent events.
+//! The watch cache: the encoded objects of one resource, each with a few parsed fields, and its recent events.
 //!
 //! A LIST clones pointers under a read lock and streams the bytes afterwards; a WATCH is a cursor into the ring of
 //! events, so a watcher holds no buffer of its own and one that falls behind the ring is ended.
@@ -44,20 +44,20 @@ use self::corrupt_objects::Contents;
 use self::ring::Ring;
 use self::slot::{Slot, SlotPacker};
 use self::watch_notifier::WatchNotifier;
+use crate::store::Change;
 
 pub use self::caches::Caches;
 pub use self::entry::{Entry, Event, message_frame};
 pub use self::feed::Feed;
 pub use self::items::{Handle, Items};
-pub use self::pages::{Listed, Snapshot};
+pub use self::pages::Snapshot;
 pub use self::resource_store::ResourceStore;
 pub use self::selection::Selection;
 pub use self::watcher::{Start, WatchLost, Watcher};
 
 /// Receives each event of the store watch, before its revision counts as reached. It must not block.
-pub type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
+pub(crate) type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
 
-/// The cache of one resource.
 pub struct Cache {
     pub kind: Arc<Kind>,
     state: RwLock<State>,
@@ -78,7 +78,7 @@ struct State {
     objects: BTreeSet<Slot>,
     packer: SlotPacker,
     /// The last key that the sweep has visited.
-    swept: String,
+    last_swept_key: String,
     by_node: ByNode,
     /// The keys of unreadable objects.
     corrupt: BTreeSet<String>,
@@ -172,24 +172,14 @@ impl Cache {
 
     /// Everything in a namespace (all namespaces when empty).
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry>> {
-        self.list(&Selection::within(namespace), None, 0).items
+        self.snapshot(&Selection::within(namespace), None, 0).items.into_vec()
     }
 
     /// Returns at most `limit` (0: all) selected objects, in key order, starting after the key `after`.
-    pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
-        self.snapshot(selection, after, limit).into()
-    }
-
-    /// Like [`Self::list`], without unpacking a long list.
     pub fn snapshot(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Snapshot {
         let state = self.state.read();
         let revision = state.revision;
         pages::read(&self.kind, state, selection, after, limit, revision)
-    }
-
-    #[cfg(test)]
-    fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
-        self.snapshot_at(selection, after, limit, revision).map(Listed::from)
     }
 
     /// Like [`Self::snapshot`], at a past revision. Returns `None` if the ring no longer reaches back to it.
@@ -217,9 +207,9 @@ impl Cache {
     }
 
     /// Evicts the large events that the ring keeps beyond its byte limit.
-    pub fn tighten(&self) {
+    pub fn enforce_byte_limit(&self) {
         let state = &mut *self.state.write();
-        state.ring.tighten(state.ring_scale(&self.kind));
+        state.ring.enforce_byte_limit(state.ring_scale(&self.kind));
     }
 
     /// Replaces the contents with a snapshot taken at `revision`. Open watches expire.
@@ -231,7 +221,7 @@ impl Cache {
         }
         (state.objects, state.corrupt) = (slots.into_iter().collect(), corrupt);
         state.loaded = revision;
-        state.forget_history(revision);
+        state.clear_history(revision);
         drop(state);
         self.notifier.lock().wake_all();
         self.changed.send_modify(|n| *n += 1);
@@ -295,6 +285,13 @@ pub(crate) struct RawChange {
     pub value: Option<Vec<u8>>,
 }
 
+impl RawChange {
+    fn new(key: String, change: Change) -> Self {
+        let revision = change.revision();
+        Self { key, revision, value: if let Change::Put(stored) = change { Some(stored.value) } else { None } }
+    }
+}
+
 impl State {
     /// Returns the number of objects that the ring is sized for. Events are numerous, and rarely listed in full.
     fn ring_scale(&self, kind: &Kind) -> usize {
@@ -331,7 +328,7 @@ impl State {
             return None;
         }
         if self.corrupt.remove(&change.key) {
-            self.forget_history(change.revision);
+            self.clear_history(change.revision);
         }
         let previous = self.objects.get(change.key.as_str()).cloned();
         let Some(value) = change.value else {
@@ -350,7 +347,7 @@ impl State {
                     self.remove(&change.key);
                 }
                 self.corrupt.insert(change.key);
-                self.forget_history(change.revision);
+                self.clear_history(change.revision);
                 return None;
             }
         };

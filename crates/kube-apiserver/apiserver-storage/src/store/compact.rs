@@ -10,7 +10,7 @@ use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::with_retries;
-use super::{Error, Store, quota_pressure, read_error, signed, unsigned};
+use super::{Error, Store, quota_pressure, read_error, revision_of, signed, unsigned};
 
 const KEY: &str = "compact_rev_key";
 /// A periodic compaction is split into one part per this many revisions, up to `MAX_PARTS`.
@@ -24,11 +24,13 @@ pub async fn run(store: Store, interval: Duration, stop: CancellationToken) {
     if interval.is_zero() {
         return;
     }
-    stop.run_until_cancelled(Box::pin(async { tokio::join!(periodically(&store, interval), under_pressure(&store)) }))
-        .await;
+    stop.run_until_cancelled(Box::pin(async {
+        tokio::join!(compact_periodically(&store, interval), compact_under_quota_pressure(&store))
+    }))
+    .await;
 }
 
-async fn under_pressure(store: &Store) {
+async fn compact_under_quota_pressure(store: &Store) {
     loop {
         store.pressure.step_completed.notified().await;
         if let Err(error) = relieve_pressure(store).await {
@@ -62,10 +64,7 @@ async fn relieve_pressure(store: &Store) -> Result<(), Error> {
 
 /// Returns false if the revision was already compacted.
 async fn compact_to(store: &Store, revision: u64) -> Result<bool, Error> {
-    let result = with_retries(read_error, |_| {
-        let mut kv = store.kv();
-        async move { kv.compact(signed(revision), None).await }
-    });
+    let result = with_retries(read_error, |_| async { store.kv().compact(signed(revision), None).await });
     let has_compacted = match result.await {
         Ok(_) => true,
         Err(Error::Compacted) => false,
@@ -125,7 +124,7 @@ async fn resume(store: &Store, target: u64, interval: Duration) -> Result<(), Er
 }
 
 /// Compacts to the revision seen one interval ago, unless another server has claimed this interval.
-async fn periodically(store: &Store, interval: Duration) {
+async fn compact_periodically(store: &Store, interval: Duration) {
     let (mut last, claimed_target) = last_claim(store).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to read the last etcd compaction");
         (Claim::default(), 0)
@@ -159,12 +158,8 @@ struct Claim {
 /// Reads `compact_rev_key` at startup, so that the first compare-and-swap can succeed. Also returns the last compaction
 /// revision, which defaults to 0 if the key does not exist or its value is not a valid revision.
 async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
-    let answer = with_retries(Error::Read, |_| {
-        let mut kv = store.kv();
-        async move { kv.get(KEY, None).await }
-    })
-    .await?;
-    let revision = answer.header().map(|header| unsigned(header.revision())).ok_or(Error::Protocol)?;
+    let answer = with_retries(Error::Read, |_| async { store.kv().get(KEY, None).await }).await?;
+    let revision = revision_of(answer.header())?;
     let key = answer.kvs().first();
     let target = key.and_then(|key| key.value_str().ok()?.parse().ok().filter(|it| *it < unsigned(key.mod_revision())));
     let version = key.map_or(0, etcd_client::KeyValue::version);
@@ -173,18 +168,12 @@ async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
 
 /// Writes `revision` to the key, if that still has `version`.
 async fn claim(store: &Store, version: i64, revision: u64) -> Result<Claim, Error> {
-    let txn = || {
-        Txn::new()
-            .when([Compare::version(KEY, CompareOp::Equal, version)])
-            .and_then([TxnOp::put(KEY, revision.to_string(), None)])
-            .or_else([TxnOp::get(KEY, None)])
-    };
-    let answer = with_retries(Error::Write, |_| {
-        let (mut kv, txn) = (store.kv(), txn());
-        async move { kv.txn(txn).await }
-    })
-    .await?;
-    let current = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+    let txn = Txn::new()
+        .when([Compare::version(KEY, CompareOp::Equal, version)])
+        .and_then([TxnOp::put(KEY, revision.to_string(), None)])
+        .or_else([TxnOp::get(KEY, None)]);
+    let answer = store.txn(txn).await?;
+    let current = revision_of(answer.header())?;
     if !answer.succeeded() {
         let seen = answer.op_responses().into_iter().find_map(|op| match op {
             TxnOpResponse::Get(get) => get.kvs().first().map(etcd_client::KeyValue::version),

@@ -1,17 +1,18 @@
 //! The etcd client, which is recreated when its certificate or CA changes. Requests in flight finish on the old one.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use apiserver_model::config_file::read;
 use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
 use daemon::tls::ReloadingCert;
 use daemon::watch_file::Watch;
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
-use super::{Config, tunneled, unix_socket};
+use super::{Config, tunneled};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The silence after which a connection is pinged, and the time allowed for the reply.
@@ -22,10 +23,10 @@ const FAILOVER_KEEP_ALIVE: (Duration, Duration) = (Duration::from_millis(5500), 
 
 pub async fn open(config: &Config, dialer: Dialer) -> anyhow::Result<Arc<ArcSwap<Client>>> {
     let watch = config.ca.is_some().then(|| Watch::new(files(config).map(PathBuf::as_path))).transpose();
-    let seen = public(config);
+    let seen = read_certificates(config);
     let client = Arc::new(ArcSwap::from_pointee(connect(config, &dialer).await?));
     if let Some(watch) = watch.context("cannot watch the etcd certificate files")? {
-        tokio::spawn(follow(config.clone(), dialer, seen, Arc::downgrade(&client), watch));
+        tokio::spawn(reload_on_change(config.clone(), dialer, seen, Arc::downgrade(&client), watch));
     }
     Ok(client)
 }
@@ -35,12 +36,11 @@ fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
 }
 
 /// Returns the contents of the CA and certificate files.
-fn public(config: &Config) -> Vec<Option<Vec<u8>>> {
+fn read_certificates(config: &Config) -> Vec<Option<Vec<u8>>> {
     files(config).take(2).map(|file| std::fs::read(file).ok()).collect()
 }
 
 async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
-    let read = |file: &Path| std::fs::read(file).with_context(|| format!("cannot read {}", file.display()));
     let (interval, timeout) = if config.servers.len() > 1 { FAILOVER_KEEP_ALIVE } else { KEEP_ALIVE };
     let mut options = ConnectOptions::new()
         .with_connect_timeout(CONNECT_TIMEOUT)
@@ -57,13 +57,13 @@ async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
         }
         options = options.with_tls(tls);
     }
-    if !dialer.is_direct() || config.servers.iter().any(|server| unix_socket::split(server).1.is_some()) {
+    if !dialer.is_direct() || config.servers.iter().any(|server| tunneled::split_socket(server).1.is_some()) {
         return tunneled::connect(&config.servers, options, dialer).await;
     }
     Ok(Client::connect(&config.servers, Some(options)).await?)
 }
 
-async fn follow(
+async fn reload_on_change(
     config: Config,
     dialer: Dialer,
     mut seen: Vec<Option<Vec<u8>>>,
@@ -71,7 +71,7 @@ async fn follow(
     mut watch: Watch,
 ) {
     while watch.changed().await.is_ok() {
-        let (Some(client), now) = (client.upgrade(), public(&config)) else { return };
+        let (Some(client), now) = (client.upgrade(), read_certificates(&config)) else { return };
         if now != seen {
             match connect(&config, &dialer).await {
                 Ok(new) => {

@@ -154,7 +154,8 @@ fn is_not_ready_taint(taint: &Taint) -> bool {
 fn taints(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let blocks =
         |taint: &&Taint| taint.effect.prevents_scheduling() && !pod.tolerations.iter().any(|it| it.tolerates(taint));
-    let (down, others): (Vec<_>, Vec<_>) = node.taints.iter().filter(blocks).partition(|taint| is_not_ready_taint(taint));
+    let (down, others): (Vec<_>, Vec<_>) =
+        node.taints.iter().filter(blocks).partition(|taint| is_not_ready_taint(taint));
     let mut all = Vec::from_iter(down.first().map(|_| obstacle("not Ready", "restore the node", RESTORE_NODE)));
     for Taint { key, value, effect } in others {
         let taint = format!("{key}{}{value}:{effect:?}", if value.is_empty() { "" } else { "=" });

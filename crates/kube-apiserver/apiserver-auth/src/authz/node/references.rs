@@ -1,5 +1,6 @@
 //! Finds the objects that pods and volumes refer to.
 
+use apiserver_model::object::{items, text};
 use apiserver_storage::cache::Entry;
 use serde_json::Value;
 use skim::{Fields, Skim};
@@ -12,7 +13,7 @@ const RESOURCES: [(&str, char); 5] =
 const CONTAINER: Fields =
     Fields::Only(&[("env", Fields::Only(&[("valueFrom", Fields::All)])), ("envFrom", Fields::All)]);
 /// The node of a pod, and all fields that [`References::of`] reads.
-const NEEDED: Fields = Fields::Only(&[
+const POD_FIELDS: Fields = Fields::Only(&[
     ("metadata", Fields::Only(&[("name", Fields::All), ("annotations", Fields::Only(&[(MIRROR, Fields::All)]))])),
     (
         "spec",
@@ -30,10 +31,10 @@ const NEEDED: Fields = Fields::Only(&[
     ("status", Fields::Only(&[("resourceClaimStatuses", Fields::All), ("extendedResourceClaimStatus", Fields::All)])),
 ]);
 
-/// Decodes only the [`NEEDED`] fields of a pod. After a restart, every pod in the cluster is read.
+/// Decodes only the [`POD_FIELDS`] fields of a pod. After a restart, every pod in the cluster is read.
 pub fn decode(pod: &Entry) -> Value {
     let mut json = Vec::new();
-    let pruned = skim::prune(&mut Skim::new(&pod.body), NEEDED, &mut json).ok();
+    let pruned = skim::prune(&mut Skim::new(&pod.body), POD_FIELDS, &mut json).ok();
     pruned.and_then(|()| serde_json::from_slice(&json).ok()).unwrap_or_else(|| pod.value())
 }
 
@@ -48,7 +49,7 @@ impl References {
             // No object has a slash in its name.
             visit(pod, |resource, name| {
                 let name = name.as_str().filter(|name| !name.is_empty() && !name.contains('/'));
-                all.extend(letter(resource).zip(name).map(|(letter, name)| format!("{letter}{name}")));
+                all.extend(resource_letter(resource).zip(name).map(|(letter, name)| format!("{letter}{name}")));
             });
         }
         all.sort_unstable();
@@ -57,43 +58,44 @@ impl References {
     }
 
     pub fn names(&self, resource: &str) -> impl Iterator<Item = &str> {
-        let letter = letter(resource);
+        let letter = resource_letter(resource);
         self.0.split('/').filter_map(move |reference| reference.strip_prefix(letter?))
     }
 }
 
-fn letter(resource: &str) -> Option<char> {
+fn resource_letter(resource: &str) -> Option<char> {
     RESOURCES.into_iter().find(|(name, _)| *name == resource).map(|(_, letter)| letter)
 }
 
-/// Calls `add` with the resource and the value of every field that can name an object. [`NEEDED`] must list each.
+/// Calls `add` with the resource and the value of every field that can name an object. [`POD_FIELDS`] must list each.
 fn visit(pod: &Value, mut add: impl FnMut(&str, &Value)) {
     let (spec, status) = (&pod["spec"], &pod["status"]);
     add("serviceaccounts", &spec["serviceAccountName"]);
-    list(spec, "imagePullSecrets").for_each(|secret| add("secrets", &secret["name"]));
-    for container in ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|it| list(spec, it)) {
-        for source in list(container, "envFrom") {
+    items(&spec["imagePullSecrets"]).for_each(|secret| add("secrets", &secret["name"]));
+    for container in ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|it| items(&spec[it]))
+    {
+        for source in items(&container["envFrom"]) {
             add("secrets", &source["secretRef"]["name"]);
             add("configmaps", &source["configMapRef"]["name"]);
         }
-        for variable in list(container, "env") {
+        for variable in items(&container["env"]) {
             add("secrets", &variable["valueFrom"]["secretKeyRef"]["name"]);
             add("configmaps", &variable["valueFrom"]["configMapKeyRef"]["name"]);
         }
     }
-    for volume in list(spec, "volumes") {
+    for volume in items(&spec["volumes"]) {
         add("configmaps", &volume["configMap"]["name"]);
         add(PVCS, &volume["persistentVolumeClaim"]["claimName"]);
         if !volume["ephemeral"].is_null() {
-            add(PVCS, &format!("{}-{}", text(&pod["metadata"], "name"), text(volume, "name")).into());
+            add(PVCS, &format!("{}-{}", text(&pod["metadata"]["name"]), text(&volume["name"])).into());
         }
-        for source in list(&volume["projected"], "sources") {
+        for source in items(&volume["projected"]["sources"]) {
             add("secrets", &source["secret"]["name"]);
             add("configmaps", &source["configMap"]["name"]);
         }
         volume_secrets(volume, "").filter(|(namespace, _)| namespace.is_empty()).for_each(|(_, it)| add("secrets", it));
     }
-    let claims = list(spec, "resourceClaims").chain(list(status, "resourceClaimStatuses"));
+    let claims = items(&spec["resourceClaims"]).chain(items(&status["resourceClaimStatuses"]));
     for claim in claims.chain([&status["extendedResourceClaimStatus"]]) {
         add("resourceclaims", &claim["resourceClaimName"]);
     }
@@ -111,14 +113,6 @@ pub fn volume_secrets<'a>(volume: &'a Value, default_namespace: &'a str) -> impl
         let namespace = source["secretNamespace"].as_str().unwrap_or(default_namespace);
         references.into_iter().chain([(namespace, &source["secretName"])])
     })
-}
-
-fn list<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    value[field].as_array().into_iter().flatten()
-}
-
-pub fn text<'a>(value: &'a Value, field: &str) -> &'a str {
-    value[field].as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -201,6 +201,10 @@ impl AdmissionChain for CheckedChain<'_> {
         self.1.authorize_create(request)
     }
 
+    fn authorize_fields(&self, write: Write<'_>, new: &Value) -> Result<(), ApiError> {
+        self.1.authorize_fields(write, new)
+    }
+
     fn type_check(&self, kind: &Kind, new: &mut Draft) {
         self.1.type_check(kind, new);
     }
@@ -209,13 +213,13 @@ impl AdmissionChain for CheckedChain<'_> {
         self.1.refund(charge)
     }
 
-    fn open_namespace<'a>(
+    fn active_namespace<'a>(
         &'a self,
         write: Write<'a>,
         new: &'a Value,
         fresh: bool,
     ) -> Verdict<'a, Option<(String, u64)>> {
-        self.1.open_namespace(write, new, fresh)
+        self.1.active_namespace(write, new, fresh)
     }
 
     fn delete<'a>(
@@ -298,5 +302,13 @@ impl AdmissionContext for Fixture {
 
     fn pod_security_metrics(&self) -> &PodSecurityMetrics {
         &self.metrics.1
+    }
+
+    fn create_namespace(&self, _name: String) -> Verdict<'_> {
+        unreachable!("these tests do not enable NamespaceAutoProvision")
+    }
+
+    fn aggregated_resource(&self, _kind: &schema::Gvk) -> Option<(String, bool)> {
+        None
     }
 }
