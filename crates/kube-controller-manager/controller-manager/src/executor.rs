@@ -204,7 +204,7 @@ impl Executor {
     /// Waits for the client rate limit, if there is one.
     async fn throttle(&self) {
         if let Some(rate) = &self.rate {
-            self.term.run_until_cancelled(rate.turn()).await;
+            self.term.run_until_cancelled(rate.acquire()).await;
         }
     }
 

@@ -233,9 +233,9 @@ impl Host {
         Api::connect(context)
     }
 
-    fn kubeconfig(&self) -> anyhow::Result<client::kubeconfig::Context> {
+    fn kubeconfig(&self) -> anyhow::Result<client::kubeconfig::Kubeconfig> {
         let file = if self.is_control_plane { "admin.conf" } else { "kubelet.conf" };
-        Ok(client::kubeconfig::Context::read(&paths::etc(file))?)
+        Ok(client::kubeconfig::read(&paths::etc(file))?)
     }
 
     pub fn validity(&self) -> SignedDuration {
