@@ -134,7 +134,7 @@ pub(crate) fn node_networks(node: &Node) -> Vec<IpNet> {
     let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten()).map(|one| &*one.address);
     let others = node.metadata.annotations.iter().filter_map(|all| all.get(OTHER_ADDRESSES));
     let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
-    let pods = pods.filter_map(|text| text.parse::<IpNet>().ok()).map(|network| network.trunc());
+    let pods = pods.filter_map(|text| gosyntax::net::cidr(text)).map(|network| network.trunc());
     hosts(listed.chain(others.flat_map(|text| text.split(',')))).chain(pods).collect()
 }
 

@@ -112,7 +112,7 @@ fn named(member: &AddressedPod<'_>, name: &str, protocol: Protocol) -> Vec<(IpAd
 /// Returns the CIDRs of an `ipBlock`. Its exceptions are subtracted here instead of being dropped by a rule, because
 /// another peer or policy may allow them.
 pub(crate) fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
-    let parse = |text: &String| text.parse::<IpNet>().ok().map(|network| network.trunc());
+    let parse = |text: &String| gosyntax::net::cidr(text).map(|network| network.trunc());
     let excluded = block.except.iter().flatten().map(parse).collect::<Option<Vec<_>>>()?;
     Some(without(parse(&block.cidr)?, &excluded))
 }

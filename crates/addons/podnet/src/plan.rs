@@ -58,7 +58,7 @@ pub(crate) fn pod_cidrs(node: &Node) -> Vec<IpNet> {
     let Some(spec) = &node.spec else { return Vec::new() };
     let listed = spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr);
     let mut cidrs: Vec<IpNet> = Vec::new();
-    for cidr in listed.filter_map(|cidr| cidr.parse::<IpNet>().ok()).map(|cidr| cidr.trunc()) {
+    for cidr in listed.filter_map(|cidr| gosyntax::net::cidr(cidr)).map(|cidr| cidr.trunc()) {
         if !cidrs.iter().any(|known| known.addr().is_ipv4() == cidr.addr().is_ipv4()) {
             cidrs.push(cidr);
         }

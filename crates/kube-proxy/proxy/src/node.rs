@@ -86,7 +86,7 @@ fn node_port_addresses(listed: &[String], node_ips: &BTreeSet<IpAddr>, family: F
     if listed.iter().any(|address| address == "primary") {
         return NodePortAddresses::Only(node_ips.clone());
     }
-    let nets: Vec<IpNet> = listed.iter().filter_map(|net| net.parse().ok()).collect();
+    let nets: Vec<IpNet> = listed.iter().filter_map(|net| gosyntax::net::cidr(net)).collect();
     let mut nets = nets.iter().filter(|net| family.holds(net.addr())).peekable();
     if nets.peek().is_none() || nets.clone().any(|net| net.prefix_len() == 0) {
         return NodePortAddresses::All;

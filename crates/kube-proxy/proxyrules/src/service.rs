@@ -117,7 +117,7 @@ fn load_balancer_ips(service: &Service, family: Family) -> Vec<IpAddr> {
 /// Ranges may have surrounding spaces, which validation once allowed.
 fn source_ranges(spec: &ServiceSpec, family: Family) -> Vec<IpNet> {
     let ranges = spec.load_balancer_source_ranges.iter().flatten();
-    ranges.filter_map(|range| range.trim().parse::<IpNet>().ok()).filter(|net| family.holds(net.addr())).collect()
+    ranges.filter_map(|range| gosyntax::net::cidr(range.trim())).filter(|net| family.holds(net.addr())).collect()
 }
 
 fn affinity_seconds(spec: &ServiceSpec) -> Option<i32> {

@@ -6,7 +6,6 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 use kubelet_common::node_cache::NodeCache;
 
 /// The sandbox annotation with the node's pod CIDRs.
@@ -21,7 +20,7 @@ pub fn of_node(node: &NodeCache) -> String {
 /// Returns whether an address is in a CIDR that the node `had`, and in none that it `has` now.
 pub fn is_from_former_cidr(ips: &[String], had: &str, has: &str) -> bool {
     let is_in =
-        |ranges: &str, ip: &IpAddr| ranges.split(',').flat_map(str::parse).any(|range: IpNet| range.contains(ip));
+        |ranges: &str, ip: &IpAddr| ranges.split(',').filter_map(gosyntax::net::cidr).any(|range| range.contains(ip));
     !has.is_empty() && ips.iter().flat_map(|ip| ip.parse()).any(|ip| is_in(had, &ip) && !is_in(has, &ip))
 }
 

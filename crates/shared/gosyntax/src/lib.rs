@@ -1,8 +1,9 @@
-//! Durations and booleans in Go's syntax, as used by Kubernetes flags, configuration files and API objects.
+//! Durations, booleans and addresses in Go's syntax, as used by Kubernetes flags, configuration files and API objects.
 //!
 //! This crate does no IO and depends on no other crate of the workspace.
 
 pub mod duration;
+pub mod net;
 
 /// The spellings of true that Go accepts, with the usual one first.
 pub const TRUE: &[&str] = &["true", "1", "t", "T", "TRUE", "True"];

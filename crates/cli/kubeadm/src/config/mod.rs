@@ -221,7 +221,7 @@ impl Host {
     pub fn api(&self) -> anyhow::Result<Api> {
         let mut context = self.kubeconfig()?;
         if self.virtual_endpoint().is_some() {
-            context.config.server = format!("https://{}", self.address()).parse()?;
+            context.server = format!("https://{}", self.address()).parse()?;
         }
         Api::connect(context)
     }
@@ -229,7 +229,7 @@ impl Host {
     /// Like [`Host::api`], but connects only to `server`.
     pub fn api_at(&self, server: SocketAddr) -> anyhow::Result<Api> {
         let mut context = self.kubeconfig()?;
-        (context.config.server, context.config.others) = (format!("https://{server}").parse()?, Vec::new());
+        (context.server, context.others) = (format!("https://{server}").parse()?, Vec::new());
         Api::connect(context)
     }
 

@@ -51,7 +51,9 @@ mod tests {
             "KubeletConfiguration": old.kubelet.to_string(),
             "KubeProxyConfiguration": old.proxy.to_string(),
         }});
-        for host in [Host::of_release(dir.path())?.expect("written above"), crate::cluster_state::with_config(&old, &map)?] {
+        for host in
+            [Host::of_release(dir.path())?.expect("written above"), crate::cluster_state::with_config(&old, &map)?]
+        {
             host.validate().and_then(|()| crate::component_configs::check(&host))?;
             assert_eq!((host.validity().as_hours(), &host.proxy["iptables"]["syncPeriod"]), (48, &json!("1m")));
         }

@@ -83,7 +83,7 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
 /// Rejects loopback and link-local addresses. An endpoint could otherwise be used to reach services that listen only
 /// there.
 pub(super) fn routable(value: &str, path: &Path, errs: &mut ErrorList) {
-    let Some(ip) = names::lenient_ip(value) else {
+    let Some(ip) = gosyntax::net::ip(value) else {
         return errs.push(Error::invalid(path, value, "must be a valid IP address"));
     };
     let detail = match ip {

@@ -115,7 +115,7 @@ fn host(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         return;
     }
-    if names::lenient_ip(name).is_some() {
+    if gosyntax::net::ip(name).is_some() {
         errs.push(Error::invalid(path, name, "must be a DNS name, not an IP address"));
     }
     check_name(name, host_name, path, errs);

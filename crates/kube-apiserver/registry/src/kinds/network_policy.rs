@@ -1,6 +1,5 @@
 //! NetworkPolicy.
 
-use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{
     IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
 };
@@ -131,10 +130,10 @@ fn ip_block(block: &IPBlock, path: &Path, errs: &mut ErrorList) {
         return;
     }
     check_name(&block.cidr, names::cidr, &path.child("cidr"), errs);
-    let Ok(whole) = block.cidr.parse::<IpNet>() else { return };
+    let Some(whole) = gosyntax::net::cidr(&block.cidr) else { return };
     for (path, except) in items(&block.except, &path.child("except")) {
         check_name(except, names::cidr, &path, errs);
-        if let Ok(part) = except.parse::<IpNet>()
+        if let Some(part) = gosyntax::net::cidr(except)
             && !(whole.contains(&part) && part.prefix_len() > whole.prefix_len())
         {
             errs.push(Error::invalid(&path, except.as_str(), "must be a strict subset of `cidr`"));

@@ -71,7 +71,7 @@ pub(crate) fn service_status(of: &ServiceStatus, errs: &mut ErrorList) {
 pub fn address(ip: &str, hostname: &str, path: &Path, errs: &mut ErrorList) {
     maybe_name(ip, names::ip, &path.child("ip"), errs);
     maybe_name(hostname, names::dns_subdomain, &path.child("hostname"), errs);
-    if names::lenient_ip(hostname).is_some() {
+    if gosyntax::net::ip(hostname).is_some() {
         errs.push(Error::invalid(&path.child("hostname"), hostname, "must be a DNS name, not an IP address"));
     }
 }

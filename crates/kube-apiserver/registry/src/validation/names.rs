@@ -15,27 +15,15 @@ pub fn ip(value: &str) -> Vec<String> {
     let why = match value.parse::<IpAddr>() {
         Ok(ip) if ip.to_canonical() != ip => "must not be an IPv4-mapped IPv6 address",
         Ok(_) => return Vec::new(),
-        Err(_) if lenient_ip(value).is_some() => "must not have leading 0s",
+        Err(_) if gosyntax::net::ip(value).is_some() => "must not have leading 0s",
         Err(_) => IP,
     };
     vec![why.to_owned()]
 }
 
-/// Reads an address whose numbers may have leading zeros.
-pub(crate) fn lenient_ip(value: &str) -> Option<IpAddr> {
-    value.parse().ok().or_else(|| {
-        let numbers: Option<Vec<u8>> = value.splitn(5, '.').map(decimal).collect();
-        <[u8; 4]>::try_from(numbers?).ok().map(IpAddr::from)
-    })
-}
-
-fn decimal(digits: &str) -> Option<u8> {
-    digits.parse().ok().filter(|_| !digits.starts_with('+'))
-}
-
 pub fn cidr(value: &str) -> Vec<String> {
     let (address, bits) = value.split_once('/').unwrap_or_default();
-    let net = lenient_ip(address).zip(decimal(bits)).and_then(|(ip, bits)| ipnet::IpNet::new(ip, bits).ok());
+    let net = gosyntax::net::cidr(value);
     let padded = address.parse::<IpAddr>().is_err() || (bits.len() > 1 && bits.starts_with('0'));
     let why = match net {
         None => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",

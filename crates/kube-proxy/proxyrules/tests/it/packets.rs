@@ -173,7 +173,8 @@ fn draining_endpoints_serve_when_no_other_does() {
 
 #[test]
 fn source_ranges_guard_the_load_balancer_only() {
-    let spec = json!({"loadBalancerSourceRanges": ["203.0.113.0/25"]});
+    // An object from an older cluster can have leading zeros.
+    let spec = json!({"loadBalancerSourceRanges": ["203.000.113.0/25"]});
     let tables = tables(config(), load_balancer(spec), &[(REMOTE_EP, "b", json!({}))]);
     check(
         &tables,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use ipnet::IpNet;
 use k8s_openapi::api::resource::v1::{
     AllocatedDeviceStatus, AllocationResult, DeviceRequestAllocationResult, NetworkDeviceData, ResourceClaim,
     ResourceClaimConsumerReference, ResourceClaimStatus,
@@ -160,10 +159,10 @@ fn network(data: &NetworkDeviceData, path: &Path, errs: &mut ErrorList) {
     max_bytes(text(&data.interface_name).len(), MAX_INTERFACE, &path.child("interfaceName"), errs);
     max_bytes(text(&data.hardware_address).len(), MAX_HARDWARE_ADDRESS, &path.child("hardwareAddress"), errs);
     bounded_set(&data.ips, MAX_ADDRESSES, String::as_str, &path.child("ips"), errs, |address, path, errs| {
-        let detail = match address.parse::<IpNet>() {
-            Err(_) => "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned(),
-            Ok(parsed) if parsed.to_string() != *address => format!("must be in canonical form (\"{parsed}\")"),
-            Ok(_) => return,
+        let detail = match gosyntax::net::cidr(address) {
+            None => "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned(),
+            Some(parsed) if parsed.to_string() != *address => format!("must be in canonical form (\"{parsed}\")"),
+            Some(_) => return,
         };
         errs.push(Error::invalid(path, address.as_str(), &detail));
     });
