@@ -51,10 +51,11 @@ pub fn flag(daemon: &str, name: &str, value: &mut String) {
         ("kubelet", "topology-manager-scope") if !matches!(value.as_str(), "" | "pod") => *value = "container".into(),
         ("kubelet", "feature-gates") => {
             let migrate = |pair: &str| match pair.split_once('=') {
-                Some((gate, value)) if gosyntax::boolean(value.trim()).is_none() => format!("{gate}=false"),
-                _ => pair.to_owned(),
+                Some((_, value)) if value.trim().is_empty() => None,
+                Some((gate, value)) if gosyntax::boolean(value.trim()).is_none() => Some(format!("{gate}=false")),
+                _ => Some(pair.to_owned()),
             };
-            *value = Vec::from_iter(value.split(',').map(migrate)).join(",");
+            *value = Vec::from_iter(value.split(',').filter_map(migrate)).join(",");
         }
         _ => {}
     }
@@ -73,8 +74,10 @@ pub fn arguments(daemon: &str, arguments: &mut [String]) {
 /// Migrates the fields of a `KubeletConfiguration`.
 pub fn kubelet(fields: &mut Map<String, Value>) {
     feature_gates(fields);
+    let has_policy = !matches!(fields.get("topologyManagerPolicy").and_then(Value::as_str), None | Some("" | "none"));
     fields.retain(|field, value| {
-        let was_ignored = IGNORED_IF_INVALID.contains(&field.as_str())
+        let was_fatal = has_policy && field == "topologyManagerScope";
+        let was_ignored = (IGNORED_IF_INVALID.contains(&field.as_str()) && !was_fatal)
             || (IGNORED_IF_ZERO.contains(&field.as_str()) && (*value == 0 || *value == json!({})));
         !was_ignored || kubelet_accepts(field, value)
     });
@@ -136,7 +139,7 @@ mod tests {
             ("kube-proxy", "--conntrack_udp_timeout_stream=2min", "--conntrack_udp_timeout_stream=2m"),
             ("kube-apiserver", "--apiserver-count=0", "--apiserver-count=1"),
             ("kubelet", "--topology-manager-scope=Pod", "--topology-manager-scope=container"),
-            ("kubelet", "--feature-gates=A=yes,B=True", "--feature-gates=A=false,B=True"),
+            ("kubelet", "--feature-gates=A=yes,B=True,C=", "--feature-gates=A=false,B=True"),
         ] {
             let mut all = [stored.to_owned(), expected.to_owned()];
             arguments(daemon, &mut all);
@@ -157,7 +160,7 @@ mod tests {
         });
         assert_eq!(migrated(kubelet, stored), json!({"featureGates": {"A": true, "B": false, "C": true}}));
         let kept = json!({
-            "tracing": {"endpoint": ""}, "makeIPTablesUtilChains": false, "topologyManagerScope": "pod",
+            "tracing": {"endpoint": ""}, "makeIPTablesUtilChains": false, "topologyManagerScope": "Pod",
             "memoryThrottlingFactor": 0.9, "memorySwap": {}, "memoryReservationPolicy": "TieredReservation",
             "topologyManagerPolicyOptions": {"prefer-closest-numa-nodes": true}, "topologyManagerPolicy": "typo",
         });

@@ -121,7 +121,8 @@ pub fn with_config(host: &Host, map: &Value) -> anyhow::Result<Host> {
     let proxy = map["data"]["KubeProxyConfiguration"].as_str().map(daemon::config::yaml).transpose();
     let proxy = proxy.context("invalid KubeProxyConfiguration in ConfigMap kubeadm-config")?.unwrap_or_default();
     let stored = Host { cluster, kubelet, proxy, lacks_load_balancer_unit: false, ..host.clone() };
-    let migrated = stored.clone().migrated();
+    // The host's own settings can be new input, as in `kubeadm join`.
+    let migrated = Host { local: host.local.clone(), ..stored.clone().migrated() };
     if migrated != stored {
         eprintln!("warning: ConfigMap kubeadm-config has invalid values, which are converted or left out");
     }

@@ -87,7 +87,9 @@ fn gated_fields(features: Features, row: &Resource, object: &Value, pod: &Value)
     ];
     let others = others.into_iter().filter(|(_, is_used)| *is_used).map(|(field, _)| field.to_owned());
     let dotted = |pointer: &str| pointer.trim_start_matches('/').replace('/', ".");
-    GatedFields::with(features, row, object).pointers().map(dotted).chain(others).collect()
+    let gated = GatedFields::with(features, row, object);
+    // Upstream's kubelet reports `runningInUserNamespace` on every node, and nothing here reads it.
+    gated.pointers().filter(|pointer| !pointer.starts_with("/status/nodeInfo/")).map(dotted).chain(others).collect()
 }
 
 #[cfg(test)]
@@ -106,6 +108,13 @@ mod tests {
             let count = |version| check(Features::of(version), &row, &json!({"spec": spec})).len();
             assert_eq!([features::Version::V1_36, features::Version::V1_37].map(count), [1, 0], "{kind}");
         }
+    }
+
+    #[test]
+    fn a_node_of_upstream_1_37_has_no_finding() {
+        let row = api::resources::all().into_iter().find(|row| &*row.kind == "Node").expect("a built-in kind");
+        let node = json!({"status": {"nodeInfo": {"runningInUserNamespace": false}}});
+        assert!(check(Features::of(features::Version::V1_37), &row, &node).is_empty());
     }
 
     #[test]

@@ -81,6 +81,24 @@ async fn stored_fields_that_1_37_removed_survive_updates_and_cannot_be_added() {
 }
 
 #[tokio::test]
+async fn an_allocation_with_a_gated_field_can_still_be_reserved() {
+    let h = Harness::start().await;
+    let (c, mut store) = (h.admin(), etcd_client::Client::connect([&h.store_url], None).await.expect("the store"));
+    let result = json!({"request": "r", "driver": "a.io", "pool": "p", "device": "d", "skipNodeOperations": ["*"]});
+    let claim = json!({
+        "apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim",
+        "metadata": {"name": "a", "namespace": "default", "uid": "u"},
+        "spec": {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "c"}}]}},
+        "status": {"allocation": {"devices": {"results": [result]}}},
+    });
+    store.put("/registry/resourceclaims/default/a", format!("{claim}\n"), None).await.expect("written");
+    let reserve = json!({"status": {"reservedFor": [{"resource": "pods", "name": "p", "uid": "p"}]}});
+    let path = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims/a/status";
+    let (code, kept) = c.patch(path, "merge", &reserve).await;
+    assert_eq!((code, &kept["status"]["allocation"]["devices"]["results"][0]), (200, &result), "{kept}");
+}
+
+#[tokio::test]
 async fn protobuf_in_the_store_is_served_and_nonsense_is_not_taken_for_nothing() {
     let h = Harness::start().await;
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");

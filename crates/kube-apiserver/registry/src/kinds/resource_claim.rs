@@ -33,6 +33,7 @@ impl Strategy for Rules {
         super::reset_spec_or_status!(new, old, ctx);
         super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
         if ctx.status {
+            keep_gated_allocation(new, old);
             drop_deallocated_statuses(new, old);
         }
     }
@@ -51,6 +52,17 @@ impl Strategy for Rules {
             immutable(&new.spec, &old.spec, &spec(), &mut errs);
         }
         errs
+    }
+}
+
+/// Restores `skipNodeOperations`, which defaulting drops, if the immutable allocation is otherwise the stored one.
+fn keep_gated_allocation(new: &mut ResourceClaim, old: &ResourceClaim) {
+    let (Some(status), Some(stored)) = (&mut new.status, api::devices::allocation(old)) else { return };
+    let mut defaulted = stored.clone();
+    let results = defaulted.devices.iter_mut().flat_map(|devices| devices.results.iter_mut().flatten());
+    results.for_each(|result| result.skip_node_operations = None);
+    if status.allocation == Some(defaulted) {
+        status.allocation = Some(stored.clone());
     }
 }
 
