@@ -1,8 +1,8 @@
 //! Tracks the DNS search paths of pods, so that the server can follow them. An external name then takes one query
 //! instead of four or more.
 //!
-//! The path is the one that a kubelet writes for `ClusterFirst`. A masqueraded query may come from any pod of a node,
-//! so the path is used only if all pods that could have sent it have that path.
+//! The search path is the one that a kubelet writes for `ClusterFirst`. A masqueraded query may come from any pod of a
+//! node, so the path is used only if all pods that could have sent it have that path.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 pub struct Autopath {
     /// `svc.<zone>`.
     services: Name,
-    /// The search domains after a pod's own namespace. The last is the root.
+    /// The search domains after a pod's own namespace. The last is the DNS root.
     common_domains: Vec<Name>,
     /// The number of pods by address and namespace.
     pod_counts: RwLock<HashMap<(IpAddr, Vec<u8>), PodCounts>>,

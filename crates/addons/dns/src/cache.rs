@@ -7,7 +7,6 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{LowerName, RData, Record, RecordType};
 use parking_lot::Mutex;
 
-/// The most responses that are cached.
 const MAX_ENTRIES: usize = 10_000;
 /// Larger responses are not cached, because any pod can request responses with thousands of records.
 const MAX_ANSWER_BYTES: usize = 2048;

@@ -22,7 +22,7 @@ pub struct Cluster {
 #[derive(Default)]
 struct State {
     services: HashMap<Key, Arc<Service>>,
-    /// By Service, then by the slice's name.
+    /// The EndpointSlices, keyed by Service and then by their own name.
     slices: HashMap<Key, HashMap<String, Arc<EndpointSlice>>>,
 }
 

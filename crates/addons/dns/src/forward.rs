@@ -23,7 +23,7 @@ use crate::cache::{Cache, Dnssec, limit_ttls};
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A UDP query is sent again after this time, because a datagram may be lost.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
-/// How long a server that failed is tried after the others.
+/// For this long after a failure, a server is tried last.
 const FAILURE_PENALTY: Duration = Duration::from_secs(60);
 /// The most queries in flight, for each stub domain and for all other names. Further ones are refused.
 const MAX_CONCURRENT: usize = 1000;

@@ -43,7 +43,7 @@ pub struct Handler {
     pub index: Arc<RwLock<Index>>,
     pub forwarder: Arc<Forwarder>,
     pub clients: Arc<Clients>,
-    /// Until the first full list, an unknown name may still exist.
+    /// Whether the informers have synced. Until then, a name that is missing from the index may still exist.
     pub synced: Arc<AtomicBool>,
     pub autopath: Option<Arc<Autopath>>,
     pub metrics: Metrics,

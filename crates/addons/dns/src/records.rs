@@ -19,7 +19,6 @@ pub(crate) const TTL: u32 = 5;
 /// The total weight that is divided among the SRV records of one name. Each gets at least 1.
 const SRV_WEIGHT: usize = 100;
 
-/// All records of one name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Entry {
     pub records: Vec<Record>,

@@ -120,8 +120,8 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
 }
 
 /// Without autopath, Pods are needed only if the CNI plugin assigns addresses outside the known networks. So the watch
-/// starts with the first unknown client. Startup does not wait for it, because an unknown pod follows its search path
-/// itself.
+/// starts with the first unknown client. Startup does not wait for it, because a pod that autopath does not know
+/// follows its search path itself.
 async fn watch_pods(
     client: kube::Client,
     clients: Arc<Clients>,

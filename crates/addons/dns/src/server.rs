@@ -1,4 +1,4 @@
-//! The sockets: every address serves UDP and TCP.
+//! Binds a UDP and a TCP socket at every configured address, and serves DNS on them.
 
 use std::net::SocketAddr;
 

@@ -17,7 +17,6 @@ const GROUP: &str = "metrics.k8s.io";
 /// Both versions have the same fields. The APIServices decide which of them a cluster serves.
 const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 const JSON: &str = "application/json";
-/// The most kubelets that are scraped concurrently.
 const MAX_CONCURRENT_SCRAPES: usize = 32;
 /// The address types by which a kubelet is reached, in order of preference.
 const ADDRESSES: [&str; 5] = ["InternalIP", "ExternalIP", "Hostname", "InternalDNS", "ExternalDNS"];
@@ -221,7 +220,7 @@ fn resource_url(node: &Object) -> Option<String> {
 }
 
 /// Returns the usage of all of a pod's containers, or `None` if any lacks a sample, because an autoscaler would mistake
-/// a part for the whole pod. It reports the oldest of their windows.
+/// a part for the whole pod. It reports the oldest of the containers' measurement windows.
 fn containers(pod: &Object, (before, now): &Window) -> Option<Usage> {
     let own = now.containers.iter().filter(|(key, _)| key.0 == pod.metadata.namespace && key.1 == pod.metadata.name);
     let all = own.map(|(key, used)| Some((&key.2, usage(*before.containers.get(key)?, *used)?)));

@@ -19,7 +19,6 @@ use crate::sample::Sample;
 const MAX_REUSE_AGE: SignedDuration = SignedDuration::from_secs(10);
 /// A sample that is older than this is too old to be the baseline for current usage.
 const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_secs(90);
-/// The interval between the first two samples.
 const FIRST_WINDOW: Duration = Duration::from_secs(1);
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a kubelet's response, which is enough for thousands of containers.
@@ -35,7 +34,7 @@ pub struct Collector {
 
 struct Kubelet {
     client: Client,
-    /// The last window. Concurrent requests for one node wait on this lock and share a scrape.
+    /// The last two samples. Concurrent requests for one node wait on this lock and share a scrape.
     last_window: tokio::sync::Mutex<Option<Window>>,
     /// The time of the last scrape, if it failed.
     failed: Mutex<Option<Instant>>,
@@ -63,7 +62,6 @@ impl Collector {
         None
     }
 
-    /// Drops the samples of deleted nodes.
     pub fn retain(&self, exists: impl Fn(&str) -> bool) {
         self.nodes.lock().retain(|node, _| exists(node));
     }

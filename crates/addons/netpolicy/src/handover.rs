@@ -1,10 +1,10 @@
-//! Chooses the plan to enforce while new peer watches sync.
+//! Chooses the rules to enforce (the plan) while new watches of NetworkPolicy peers sync.
 //! A policy change can need new pod watches. Until their initial list arrives, their pods are *unlisted*, and the plan
 //! cannot allow them. The latest plan is enforced anyway, so that no change waits for an unrelated list.
 //!
 //! Peers that a selector allowed before stay allowed, because the old watches still run. But an unlisted pod may have
 //! had access by address: through an `ipBlock`, a rule without peers, or because the local pod was not isolated. It
-//! keeps that access while it is unlisted, on the ports of the rules that may select it, and for at most [`GRACE`].
+//! keeps that access while it is unlisted, on the ports of rules that may select it, for at most [`PEER_SYNC_GRACE`].
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,14 +23,14 @@ use crate::rule::{self, Ports, Protocol, Rule};
 use crate::scope::{self, Scope};
 use crate::watches::Decision;
 
-/// How long unlisted pods keep their access. Another period can start only after all peers have been listed.
+/// How long peer pods whose watch has not synced keep their access. The period restarts only after all watches sync.
 pub const GRACE: Duration = Duration::from_secs(2);
-/// How long the table of the last process stays while peers are listed. This is longer than [`GRACE`], because a new
-/// process knows no peer on another node and would deny them all.
+/// How long the previous process's nftables table is kept while peer watches sync. It exceeds [`PEER_SYNC_GRACE`],
+/// because a new process knows no peer on another node and would deny them all.
 pub const STARTUP_GRACE: Duration = Duration::from_secs(30);
-/// The name of the rules for unlisted pods. Unlike a NetworkPolicy's, it has no slash.
+/// Names the temporary policy for peers whose watch has not synced. Real policies are named `NAMESPACE/NAME`.
 const UNLISTED: &str = "unlisted-peers";
-/// The port ranges of one pod and direction that are kept open for unlisted pods. Others are denied.
+/// The most port ranges, per pod and direction, that stay open to peers whose watch has not synced.
 const MAX_RANGES: usize = 64;
 
 /// A protocol with its first and last port, or `None` for all traffic.
@@ -38,7 +38,7 @@ type Range = Option<(Protocol, u16, u16)>;
 /// The allowed peers of each range, ordered and without overlaps.
 type Access = BTreeMap<Range, Vec<IpNet>>;
 
-/// The grace period for unlisted pods. It starts when a [`Decision`] lacks peers, and is reset by one that has all.
+/// The grace period for peers whose watch has not synced. It is reset once all watches have synced.
 #[derive(Clone, Copy, Debug, Default)]
 enum Grace {
     #[default]
@@ -47,7 +47,7 @@ enum Grace {
     Expired,
 }
 
-/// Keeps the access of unlisted pods from one plan to the next, for a limited time.
+/// Lets peers keep their previous access for a limited time after a policy change, while their watch syncs.
 #[derive(Debug, Default)]
 pub struct Handover {
     /// The last enforced plan, and the policies that it was made from.
@@ -69,7 +69,7 @@ impl Handover {
 
     /// Returns the plan to enforce, given the `latest` one, which was made from the other arguments.
     ///
-    /// Returns `None` to keep the table of the last process, until a decision is complete or [`STARTUP_GRACE`] ends.
+    /// Returns `None` to keep the previous process's table, until all peers are known or [`STARTUP_GRACE`] ends.
     pub fn choose(
         &mut self,
         mut latest: Plan,
@@ -153,7 +153,7 @@ impl<'a> RuleSource<'a> {
         if self.peer_ports.is_empty() { rule.ports.clone() } else { rule::ports(self.peer_ports, &[]) }
     }
 
-    /// Returns the widest access that `rule` could give to unlisted pods, or `None` if all of its peers are listed.
+    /// Returns the widest access that `rule` could give to peers whose watch has not synced, or `None` if all have.
     fn undecided(&self, rule: &Rule, namespaces: &[Arc<Namespace>], synced: &BTreeSet<Scope>) -> Option<Rule> {
         let named = self.peer_ports.iter().filter(|port| matches!(port.port, Some(IntOrString::String(_))));
         let protocols = Vec::from_iter(named.filter_map(|port| Protocol::parse(port.protocol.as_deref())));
@@ -172,7 +172,7 @@ impl<'a> RuleSource<'a> {
     }
 }
 
-/// Maps the rules of each policy in `filter`. Rules for unlisted pods stay as they are, and those for DNS are omitted.
+/// Transforms the rules of each policy in `filter`. Grace-period rules are kept unchanged, and DNS rules are omitted.
 fn map_rules(
     filter: &Filter,
     direction: Direction,

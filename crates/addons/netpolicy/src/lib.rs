@@ -1,6 +1,6 @@
 //! Resolves NetworkPolicies to the addresses and ports that they allow.
 //!
-//! This crate is pure. kube-podnet enforces the resulting [`plan::Plan`], and `coxswain why` explains it.
+//! This crate is pure. kube-podnet enforces the resulting [`plan::NodePolicyRules`], and `coxswain why` explains it.
 
 pub mod dns;
 pub mod handover;

@@ -11,8 +11,8 @@ use super::dns;
 use super::pods::{self, AddressedPod, Pods};
 use super::rule::{self, Rule};
 
-/// The limit on rules and selectors per namespace and direction. The kernel's time is quadratic in their number, and
-/// all namespaces share a table.
+/// The limit on rules and selectors per namespace and direction. The time to load them into nftables is quadratic in
+/// their number, and all namespaces share one table.
 pub(crate) const MAX_RULE_COST: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

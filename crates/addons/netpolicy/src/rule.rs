@@ -89,7 +89,7 @@ pub fn ports(listed: &[NetworkPolicyPort], destinations: &[&AddressedPod<'_>]) -
     (!listed.is_empty()).then_some(ports)
 }
 
-/// Whether any address of the pod is among the result of [`peers`].
+/// Whether any address of the pod is among the result of [`resolve_peers`].
 pub fn covers(peers: &[IpNet], member: &AddressedPod<'_>) -> bool {
     member.ips.iter().any(|ip| {
         let after = peers.partition_point(|network| network.network() <= *ip);

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::plan::{Direction, MAX_RULE_COST, restricts, rule_cost};
 use crate::pods;
 
-/// More scopes than this are merged into one.
+/// If a node needs more pod watch selectors than this, they are merged into one.
 const MAX_SCOPES: usize = 56;
 /// A peer with pod labels that spans more namespaces than this is watched cluster-wide.
 const MAX_NAMESPACES: usize = 4;
@@ -59,12 +59,10 @@ impl Scope {
         self.namespace.as_deref()
     }
 
-    /// Returns the watch's `fieldSelector`.
     pub fn field_selector(&self) -> Option<String> {
         self.node.as_ref().map(|node| format!("spec.nodeName={node}"))
     }
 
-    /// Returns the watch's `labelSelector`.
     pub fn label_selector(&self) -> Option<String> {
         let terms =
             self.labels.iter().map(|(key, values)| format!("{key} in ({})", Vec::from_iter(values.clone()).join(",")));

@@ -25,7 +25,7 @@ pub const WATCH_ALL_HOLD_TIME: Duration = Duration::from_secs(300);
 /// The pod CIDRs of each node, by name.
 pub type PodCidrs<'a> = BTreeMap<&'a str, Vec<IpNet>>;
 
-/// The result of [`Planner::plan`].
+/// The result of [`WatchPlanner::plan_watches`].
 #[derive(Debug)]
 pub struct Decision {
     /// The watches to run besides that of the node's own pods: at most one more than [`MAX_WATCHES`].
@@ -40,7 +40,6 @@ pub struct Decision {
     pub(crate) remote_cidrs: Vec<IpNet>,
 }
 
-/// Plans the watches of one node.
 #[derive(Debug)]
 pub struct Planner {
     node_name: String,
@@ -54,7 +53,7 @@ impl Planner {
         Self { node_name: node_name.to_owned(), blocking_nodes: BTreeSet::new(), watches_all_until: Duration::ZERO }
     }
 
-    /// Sets the nodes that [block reused addresses](mark_contested). All pods of any other node with a peer are watched.
+    /// Sets the nodes that [block reused addresses](mark_reused_addresses). Other nodes with a peer are fully watched.
     pub fn set_blocking_nodes(&mut self, names: BTreeSet<String>) {
         self.blocking_nodes = names;
     }
@@ -117,8 +116,8 @@ impl Planner {
 /// Blocks an address that the API shows for several of the node's `own` pods with a sandbox. Other nodes may watch only
 /// its previous pod, and would give that pod's access to the new one.
 ///
-/// The pod in the plan is renamed to a list of all their names. That matches no sandbox, so kube-podnet blocks the
-/// port.
+/// To block it, the pod in the plan is renamed to a list of all those pods' names. No sandbox has that name, so
+/// kube-podnet blocks the bridge port.
 pub fn mark_reused_addresses(plan: &mut Plan, own: &[Arc<Pod>]) {
     for subject in plan.values_mut().flat_map(|filter| &mut filter.pods) {
         let claimants = own.iter().filter(|pod| {

@@ -84,7 +84,7 @@ impl Addresses {
         outcome
     }
 
-    /// Removes the pool's addresses that were added here. A node's own address is preferred, so it stays.
+    /// Removes the pool's addresses that were added here. The node's own address is not deprecated, so it stays.
     pub(crate) async fn remove_announced(&self, pool: &[Range]) -> anyhow::Result<()> {
         let present = self.list().await?;
         let own = Vec::from_iter(present.iter().filter(|(_, message)| is_preferred(message)).map(|(ip, _)| *ip));
@@ -100,7 +100,7 @@ impl Addresses {
     /// Updates an address that an earlier release added without the settings of [`service_address`].
     async fn repair(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
         if message.header.flags.contains(AddressHeaderFlags::DadFailed) {
-            // Replacing it would leave that flag.
+            // Remove the address first, because replacing it would keep the `DadFailed` flag.
             self.remove(message, ip).await?;
             self.assign(Some(message), ip).await?;
         } else if is_preferred(message) {

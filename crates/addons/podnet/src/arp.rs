@@ -16,7 +16,7 @@ const ICMPV6: u8 = 58;
 
 /// Returns an ARP announcement, which is a request for one's own address (RFC 5227).
 fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
-    // Ethernet, IPv4, lengths of 6 and 4, a request.
+    // The ARP header: hardware type Ethernet, protocol IPv4, address lengths 6 and 4, operation "request".
     let header = [0, 1, 8, 0, 6, 4, 0, 1];
     let ethernet = [&BROADCAST[..], &hardware, &ETHERTYPE_ARP.to_be_bytes()].concat();
     [&ethernet[..], &header, &hardware, &ip.octets(), &[0; 6], &ip.octets()].concat()
@@ -25,7 +25,7 @@ fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
 /// Returns an unsolicited neighbor advertisement (RFC 4861, 7.2.6).
 fn advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
     const LENGTH: u8 = 32;
-    // The type, the Override flag, the target address, and the link-layer address option.
+    // The message has the ICMPv6 type, the Override flag, the target address, and the link-layer address option.
     let mut message = [&[136_u8, 0, 0, 0, 0x20, 0, 0, 0][..], &ip.octets(), &[2, 1], &hardware].concat();
     let ends = [ip.octets(), ALL_NODES.octets()].concat();
     let sum = checksum(&[&ends[..], &[0, LENGTH, 0, ICMPV6], &message[..]].concat());
@@ -35,7 +35,7 @@ fn advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
     [&ALL_NODES_HARDWARE[..], &hardware, &ETHERTYPE_IPV6.to_be_bytes(), &header, &ends[..], &message[..]].concat()
 }
 
-/// RFC 1071, for an even number of bytes.
+/// Computes the Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     !bytes.chunks(2).fold(0_u16, |sum, pair| {
         let (sum, carry) = sum.overflowing_add(u16::from_be_bytes([pair[0], pair[1]]));

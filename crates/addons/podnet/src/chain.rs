@@ -12,7 +12,6 @@ use crate::cni;
 
 /// How long a program that rewrites the file in place gets to finish.
 const REWRITE_GRACE: Duration = Duration::from_millis(500);
-/// The `cniVersion` of earlier releases.
 const EARLIER_VERSION: &str = "1.0.0";
 
 /// Writes the configuration list `ours` into `dir`, with the plugins that are chained into the present file.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use daemon::watch_file::Watch;
 
 const RESYNC_PERIOD: Duration = Duration::from_secs(30);
-/// Used when the host has run out of inotify instances.
+/// The directory is polled at this interval if the host has run out of inotify instances.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 pub struct DirWatch(Option<Watch>);

@@ -55,7 +55,7 @@ pub fn plaintext_blocked(encryption: Option<&Encryption>) -> impl Future<Output 
     }
 }
 
-/// Sets or removes the Node's key, if it differs. The status subresource needs no permission besides the condition's.
+/// Sets or removes the Node's WireGuard key annotation. Patching `nodes/status` needs no further RBAC permission.
 pub async fn publish_key(nodes: &Api<Node>, node: &Node, key: Option<&String>) -> Result<(), kube::Error> {
     if peers::key(node) == key {
         return Ok(());

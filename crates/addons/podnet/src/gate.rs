@@ -17,7 +17,7 @@ const LINK: &str = "kube-podnet-is-ready";
 const EMPTY_FILE: &str = ".kube-podnet-gate";
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
-/// The path for the CNI configuration.
+/// Returns the symlink's path, which the CNI configuration names as its `resolvConf` file.
 pub fn path(state_dir: &Path) -> PathBuf {
     state_dir.join(LINK)
 }

@@ -225,6 +225,6 @@ fn hardware_address(pods: IpNet) -> Vec<u8> {
         IpAddr::V6(ip) => ip.to_bits(),
     };
     let folded = (bits ^ (bits >> 40) ^ (bits >> 80) ^ (bits >> 120)).to_be_bytes();
-    // Locally administered, and not multicast.
+    // The first byte makes this a locally administered unicast address.
     [&[0x02], &folded[11..]].concat()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use client::recorder::{Recorder, Type};
 use k8s_openapi::api::core::v1::ObjectReference;
 
-/// Shorter than the lifetime of an Event.
+/// A lasting problem is reported again at this interval, before its Event expires.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 pub struct NodeWarning {

@@ -1,6 +1,6 @@
 //! Moves backups from a host that leaves its cluster to one that stays.
 //!
-//! The sender listens, and passes a [`Ticket`] to the receiver in some secure way. Then, over TCP:
+//! The sender listens, and passes a [`TransferTicket`] to the receiver in some secure way. Then, over TCP:
 //!
 //! 1. The receiver sends the ticket's `request`.
 //! 2. The sender answers with one tar stream, encrypted with age for the ticket's `identity`.
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::encryption;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Long enough for the receiver to sync a large file.
+/// This is long enough for the receiver to fsync a large file.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_REPLY_BYTES: u64 = 512;
 /// The receiver's directory of unfinished files.
@@ -42,7 +42,7 @@ pub struct Ticket {
 
 /// Files and directories that wait for a receiver.
 pub struct Offer<'a> {
-    /// To be passed to the receiver.
+    /// The address and credentials that the receiver needs to fetch the files.
     pub ticket: Ticket,
     listener: TcpListener,
     recipient: String,
@@ -83,7 +83,7 @@ impl<'a> Offer<'a> {
             let mut archive = tar::Builder::new(plain);
             archive.follow_symlinks(false);
             for (index, path) in self.paths.iter().enumerate() {
-                // Two paths may have the same name.
+                // Each path gets a numbered directory, because two may have the same file name.
                 let name = Path::new(&index.to_string()).join(path.file_name().unwrap_or_default());
                 for one in walk(path) {
                     let name = PathBuf::from_iter(name.iter().chain(one.strip_prefix(path)?));
@@ -135,7 +135,7 @@ fn publish(work: &Path, directory: &Path, node: &str) -> anyhow::Result<()> {
     for numbered in fs::read_dir(work)? {
         for entry in fs::read_dir(numbered?.path())? {
             let entry = entry?;
-            // Hidden names are those of work directories and status files.
+            // Strip leading dots, because hidden names are reserved for work directories and status files.
             let mut name = entry.file_name().to_string_lossy().trim_start_matches('.').to_owned();
             while directory.join(&name).symlink_metadata().is_ok() {
                 name = format!("{node}-{name}");

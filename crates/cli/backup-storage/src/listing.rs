@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use roxmltree::{Document, Node};
 
 pub struct Page {
-    /// Decoded, and in the order of the response.
+    /// The decoded object keys, in the order of the response.
     pub keys: Vec<String>,
     /// The query parameter that selects the next page, if there is one.
     pub next: Option<(&'static str, String)>,
@@ -22,7 +22,7 @@ impl Page {
         let is_encoded = text(root, "EncodingType") == Some("url");
         let key = |object| {
             let key = text(object, "Key").context("an object has no key")?;
-            // Skipping the key would hide a backup.
+            // Fail instead of skipping the key, which would hide a backup.
             decode(key, prefix, is_encoded).with_context(|| format!("the key {key:?} does not start with {prefix:?}"))
         };
         let keys = children(root, "Contents").map(key).collect::<anyhow::Result<Vec<_>>>()?;

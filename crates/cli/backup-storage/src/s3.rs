@@ -25,7 +25,7 @@ pub struct Folder {
     agent: Agent,
     bucket: Bucket,
     credentials: Credentials,
-    /// Empty, or ends with a slash.
+    /// The folder's key prefix, which is empty or ends with a slash.
     prefix: String,
 }
 
@@ -162,7 +162,7 @@ impl Rejection {
     fn is_policy(&self) -> bool {
         match (self.status.as_u16(), self.code.as_str()) {
             (_, "SignatureDoesNotMatch" | "InvalidAccessKeyId" | "RequestTimeTooSkewed" | "OperationAborted") => false,
-            // Google answers 403, Cloudflare 409, IBM 451, and NetBackup 400.
+            // For a locked object, Google answers 403, Cloudflare 409, IBM 451, and NetBackup 400.
             (403 | 409 | 451, _) | (400, "InvalidRequest") => true,
             _ => false,
         }
@@ -173,7 +173,7 @@ fn rejection(error: &anyhow::Error) -> Option<&Rejection> {
     error.downcast_ref()
 }
 
-/// Turns an error response into a [`Rejection`].
+/// Turns a response with an error status into an [`ErrorResponse`].
 fn successful(response: Result<Response<Body>, ureq::Error>) -> anyhow::Result<Response<Body>> {
     let mut response = response?;
     if response.status().is_success() {

@@ -12,7 +12,7 @@ use serde::Deserialize;
 /// The default location of the settings.
 pub const PATH: &str = "/etc/kubernetes/backup.yaml";
 const RETENTION: usize = 5;
-/// Two periods of the default schedule, and an hour for the backup itself.
+/// An older last backup is reported. This allows two 12-hour periods, plus an hour for the backup itself.
 const MAX_AGE: Duration = Duration::from_secs(25 * 3600);
 
 /// A host's settings for scheduled backups.

@@ -41,7 +41,7 @@ pub fn apply_built_ins(api: &Api, cluster: &Cluster) -> anyhow::Result<()> {
     for document in host_setup::yaml::documents(&fill(cluster, &BUILT_IN.map(|(_, text)| text).join("\n---\n"))?) {
         objects.push(daemon::config::yaml::<Value>(&document).context("invalid built-in manifest")?);
     }
-    // The StorageClass is created once, before this role. The user may have edited or deleted it since.
+    // Only a new cluster lacks this role. Only it gets the StorageClass, which users may later edit or delete.
     let is_new = api.find("/apis/rbac.authorization.k8s.io/v1/clusterroles/system:kube-podnet")?.is_none();
     objects.retain(|object| is_new || object["kind"] != "StorageClass");
     objects.push(kubeadm_config(cluster));
@@ -102,7 +102,7 @@ fn kubeadm_config(cluster: &Cluster) -> Value {
     })
 }
 
-/// Starts threads that make the built-ins yield as soon as an add-on replaces them, and that keep the host's
+/// Starts threads that withdraw a built-in component as soon as an add-on replaces it, and that keep the host's
 /// routes to pods. They end with the process.
 pub fn watch(cluster: &Cluster, log: fn(&str)) {
     follow(cluster, &built_ins::watches(), log, |cluster| {

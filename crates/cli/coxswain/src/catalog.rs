@@ -97,7 +97,7 @@ impl Catalog {
         if let Ok(target) = fs::read_link(&entry) {
             return self.0.join(target);
         }
-        // Clusters of format version 1 have no entry.
+        // Clusters of format version 1 have no catalog entry, so search the reservations too.
         let unlisted = self.reserved().into_iter().find(|dir| name_for(dir) == name);
         unlisted.unwrap_or_else(|| if name == DEFAULT_NAME && self.is_roots() { DEFAULT_DIR.into() } else { entry })
     }

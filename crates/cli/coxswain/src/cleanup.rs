@@ -50,7 +50,7 @@ pub(crate) fn terminate(nodes: &[Node], grace: Duration) -> anyhow::Result<bool>
 /// Stops daemons of the cluster that were started by hand. They have no PID file, so they are recognized by their
 /// flags.
 pub(crate) fn stop_stray_daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
-    // Not the whole directory: it may also contain the directories of other clusters.
+    // Match only the cluster's own entries, because its directory may also contain the directories of other clusters.
     let own = crate::data_dir::entries(&cluster.dir);
     terminate_all(grace, || all_processes().filter(|pid| is_daemon_of(&arguments(*pid), &own)).collect()).map(drop)
 }
@@ -212,7 +212,7 @@ pub(crate) fn leave_session(cluster: &Cluster, pid: i32) {
     }
 }
 
-/// Removes the cgroups of [`leave_session`] if they are empty.
+/// Removes the cgroups of [`detach_from_session`] if they are empty.
 pub(crate) fn remove_session_cgroup(cluster: &Cluster) {
     for cgroup in session_cgroups(cluster) {
         let _ = fs::remove_dir(cgroup);

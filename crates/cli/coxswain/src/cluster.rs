@@ -30,7 +30,6 @@ pub(crate) const DOMAIN: &str = "cluster.local";
 pub const REGISTRY: &str = "127.0.0.1:5000";
 /// The number of clusters with nodes that one host can have.
 pub(crate) const MAX_CLUSTERS: u8 = 64;
-/// The file name of the record.
 pub(crate) const RECORD: &str = "cluster.json";
 /// The format of the cluster directory. In version 1, nodes shared the host's filesystem.
 pub(crate) const FORMAT_VERSION: u32 = 2;
@@ -49,7 +48,7 @@ pub struct Cluster {
     pub store: Store,
     /// The value of `net.ipv4.ip_forward` before any cluster was started.
     pub ip_forward: String,
-    /// [`FORMAT_VERSION`], higher with `--kubeadm-security` or after Kubernetes 1.36, or `None` in format version 1.
+    /// The record's format: see `cluster/format.rs`. It is `None` in format version 1.
     pub version: Option<u32>,
     #[serde(default)]
     pub name: String,
@@ -92,7 +91,6 @@ pub struct Cluster {
 pub struct Node {
     pub name: String,
     pub address: Ipv4Addr,
-    /// The name of the node's network namespace.
     pub netns: String,
     /// The host's end of the node's veth pair.
     pub link: String,
@@ -277,7 +275,6 @@ impl Cluster {
         self.pod_subnet.unwrap_or_else(|| Ipv4Net::new_assert(Ipv4Addr::new(10, 244 - self.index, 0, 0), 16))
     }
 
-    /// The ports of the control plane.
     pub fn ports(&self) -> Ports {
         self.free_ports.clone().unwrap_or_else(|| Ports::standard(self.store.members()))
     }

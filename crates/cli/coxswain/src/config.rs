@@ -64,7 +64,7 @@ pub struct Config {
     pub extra_args: BTreeMap<String, Vec<String>>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub disable: BTreeSet<BuiltIn>,
-    // Reading a file takes these out, and `proxy` in `disable`: earlier releases would refuse them in `cluster.json`.
+    // These fields, and `proxy` in `disable`, are not saved in `cluster.json`: earlier releases would refuse them.
     #[serde(skip_serializing)]
     pub ingress: Option<bool>,
     #[serde(skip_serializing)]

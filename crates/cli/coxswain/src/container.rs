@@ -64,7 +64,7 @@ fn is_main_process() -> bool {
         && !Path::new("/run/systemd/system").exists()
 }
 
-/// Excludes other containers, which cannot see this one's processes and would clean up after them as if they had crashed.
+/// Locks out other containers, which cannot see this one's processes and would treat the cluster as crashed.
 fn lock_directory(cluster: &Cluster) -> anyhow::Result<File> {
     let shown = cluster.dir.display();
     let dir = File::open(&cluster.dir).with_context(|| format!("failed to open {shown}"))?;

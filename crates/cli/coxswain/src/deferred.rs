@@ -1,4 +1,4 @@
-//! Writes that admission refused while a cluster started. `up` warns and goes on, and the supervisor repeats them.
+//! Handles API writes that admission refused during `up`, which warns and goes on. The supervisor retries them.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{addons, readiness, unit};
 const MARKER: &str = "run/deferred-writes";
 /// The total time for which a step waits for writes, which an unreachable webhook can delay one by one.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
-/// The same limit for retries in the background.
+/// The total time for which a background retry waits for its API writes.
 const RETRY_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);

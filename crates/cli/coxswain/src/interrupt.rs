@@ -17,7 +17,7 @@ fn install(signal: Signal, action: &SigAction) -> Option<(Signal, SigAction)> {
     Some((signal, unsafe { sigaction(signal, action) }.ok()?))
 }
 
-/// Runs `work`, during which a signal makes [`check`] fail. Calls can be nested.
+/// Runs `work`, during which a signal makes [`fail_if_interrupted`] fail. Calls can be nested.
 pub fn catching<T>(work: impl FnOnce() -> T) -> T {
     if CATCHING.swap(true, Ordering::Relaxed) {
         return work();
@@ -34,7 +34,6 @@ pub fn catching<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Fails if the command has been interrupted.
 pub fn check() -> anyhow::Result<()> {
     anyhow::ensure!(!INTERRUPTED.load(Ordering::Relaxed), "interrupted");
     Ok(())

@@ -49,7 +49,7 @@ fn parse_server(text: &str) -> Result<String, &'static str> {
 }
 
 impl Access {
-    /// Like [`of`], for the selected cluster and with these flags applied.
+    /// Like [`admin_kubeconfig`], for the selected cluster and with these flags applied.
     pub fn kubeconfig(self, selector: &Selector) -> anyhow::Result<Value> {
         let (started, is_ready) = (Instant::now(), |it: Cluster| unit::any_running(&it) && start::has_finished(&it));
         while let Some(seconds) = self.wait
@@ -147,7 +147,7 @@ fn update(path: &Path, edit: impl FnOnce(Value) -> anyhow::Result<Value>) -> any
     };
     let updated = host_setup::files::read(&file).map(Option::unwrap_or_default).and_then(|old| {
         let text = serde_saphyr::to_string(&edit(parse(&old)?)?)?;
-        // A `#` in a value is in both texts.
+        // Fewer `#` characters mean that comments were lost, because those inside values are in both texts.
         if old.matches('#').count() > text.matches('#').count() {
             let mut numbered = (1..).map(|number| host_setup::files::suffixed(&file, &format!("{number}.bak")));
             let copy = numbered.find(|copy| copy.symlink_metadata().is_err()).context("no name for a copy is free")?;

@@ -17,7 +17,7 @@ use crate::redact::Redactor;
 use crate::status::Status;
 use crate::{data_dir, host, names, unit};
 
-/// Container logs are in `POD/CONTAINER/`.
+/// How many directory levels are copied. Container logs are in `POD/CONTAINER/`.
 const MAX_DEPTH: usize = 2;
 
 struct Export<'a> {
@@ -117,7 +117,7 @@ impl Export<'_> {
     }
 
     fn log(&mut self, log: File, to: &Path) -> anyhow::Result<()> {
-        // A log may grow faster than it is copied.
+        // Stop at the current length, because a log may grow faster than it is copied.
         let log = (&log).take(log.metadata()?.len());
         let (input, to): (Box<dyn std::io::Read + '_>, _) = match to.extension().and_then(|end| end.to_str()) {
             Some("tmp") => return Ok(()),

@@ -14,7 +14,7 @@ use crate::host::{lock_host, run};
 use crate::namespaces::NAMESPACES;
 use crate::subnets::UsedNetwork;
 
-/// iproute2 mounts [`NAMESPACES`] on first use and never unmounts it. This file records that a cluster caused that.
+/// iproute2 mounts [`NETNS_DIR`] on first use and never unmounts it. This file records that a cluster caused that.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 pub(crate) const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
@@ -137,7 +137,7 @@ fn rules(cluster: &Cluster, subnet: IpNet) -> Vec<(&'static str, &'static str, S
     let port = |protocol: &str, port: u16| format!("-d {address} -p {protocol} --dport {port}");
     let inputs = match subnet {
         IpNet::V4(_) => vec![port("tcp", cluster.ports().apiserver), port("tcp", 53), port("udp", 53)],
-        // For neighbour discovery. The control plane listens on IPv4 only.
+        // IPv6 needs only neighbour discovery, because the control plane listens on IPv4 only.
         IpNet::V6(_) => vec!["-p icmpv6".to_owned()],
     };
     rules.extend(inputs.iter().map(|input| ("filter", "INPUT", format!("-i {bridge} {input} -j ACCEPT"))));

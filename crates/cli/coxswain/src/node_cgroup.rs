@@ -16,7 +16,7 @@ use nix::sched::{CloneFlags, unshare};
 pub const MOUNT_POINT: &str = "/sys/fs/cgroup";
 /// The child cgroup of all processes of a node that are not in a pod.
 pub const DAEMONS: &str = "node-daemons";
-/// On cgroups v1, a cgroup competes with single processes of the host. This is the CPU weight of four.
+/// On cgroups v1, a cgroup competes for CPU with single processes of the host. This is the weight of four processes.
 const CPU_SHARES: &str = "4096";
 /// The v2 controllers that pods need. `memory` is first, because it keeps new processes out of the parent cgroup.
 const REQUIRED: [&str; 3] = ["memory", "cpu", "pids"];
@@ -146,7 +146,7 @@ pub fn membership_files(init: i32) -> anyhow::Result<Vec<File>> {
     files.map(|file| File::options().write(true).open(file).context("failed to open the node's cgroup")).collect()
 }
 
-/// Whether a process is in the [`DAEMONS`] cgroup of a node.
+/// Whether a process is in the [`DAEMON_CGROUP`] cgroup of a node.
 pub fn contains(pid: i32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|all| all.lines().any(|line| line.ends_with(DAEMONS)))
 }

@@ -102,7 +102,7 @@ fn overlay(node: &Node, name: &str, source: &Path) -> anyhow::Result<Entry> {
     let [upper, work] = ["upper", "work"].map(|part| node.dir.join("overlays").join(name).join(part));
     fs::create_dir_all(&upper).and(fs::create_dir_all(&work))?;
     let [lower, upper, work] = [source.canonicalize()?, upper, work].map(|dir| format!("{HOST}{}", dir.display()));
-    // With an index, a restored copy of the cluster could not be mounted.
+    // With overlayfs's `index=on`, a restored copy of the cluster could not be mounted.
     Ok(Entry::Filesystem("overlay", format!("lowerdir={lower},upperdir={upper},workdir={work},index=off")))
 }
 
@@ -171,7 +171,7 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
         ("/etc/hosts".into(), Entry::File(hosts)),
         ("/etc/nsswitch.conf".into(), Entry::File("hosts: files dns\n".to_owned())),
         ("/etc/resolv.conf".into(), Entry::File(resolv_conf)),
-        // The kubelet reports the room for limited volumes in the directory that this link names.
+        // The kubelet reports the free space of this link's target as the capacity for size-limited volumes.
         ("/run/coxswain-volumes".into(), Entry::Link(cluster.volumes())),
     ];
     let mut mounts = vec![
@@ -200,7 +200,7 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
         let access = if mount.is_read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
         mounts.push((mount.target.clone(), bind(&mount.source, MsFlags::MS_REC | access)?));
     }
-    // Parents first, so that no mount hides another.
+    // Mount parent directories first, so that no mount hides another.
     mounts.sort_by(|(a, _), (b, _)| a.cmp(b));
     all.extend(mounts);
     Ok(all)

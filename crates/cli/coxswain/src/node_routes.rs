@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::readiness;
 
-/// The watch request whose events call for [`NodeRoutes::sync`].
+/// Each event of this watch triggers [`NodeRoutes::sync`].
 pub const WATCH: &str = "/api/v1/nodes?watch=true&timeoutSeconds=1800";
 
 /// The UID and the pod CIDRs of each Node when its routes were last added.

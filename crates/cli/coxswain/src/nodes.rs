@@ -106,7 +106,7 @@ fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
     down::stop_node(cluster, node)?;
     let volumes = node_data::volumes(cluster, node)?;
     api.delete(&format!("/api/v1/nodes/{name}"))?;
-    // The pod garbage collector would do this too, but only after a quarantine.
+    // The pod garbage collector would do this too, but only after a delay.
     for pod in api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}"))? {
         let [namespace, pod] = ["namespace", "name"].map(|field| pod["metadata"][field].as_str().unwrap_or_default());
         api.delete(&format!("/api/v1/namespaces/{namespace}/pods/{pod}?gracePeriodSeconds=0"))?;

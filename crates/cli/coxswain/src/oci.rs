@@ -47,7 +47,7 @@ impl Store {
         Ok(Self { dir: dir.to_owned(), tags: BTreeMap::new() })
     }
 
-    /// Writes the image's blobs and archive. [`Self::finish`] adds its tag to the index.
+    /// Writes the image's blobs and archive. [`Self::write_index`] adds its tag to the index.
     pub fn add(&mut self, image: &Image) -> anyhow::Result<()> {
         let mut layers = Vec::new();
         for entries in &image.layers {

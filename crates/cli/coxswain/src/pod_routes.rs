@@ -12,9 +12,9 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::network::{SHORTEST_PREFIX, ip, ip_json};
 
-/// The watch request whose events call for [`sync`].
+/// Each event of this watch triggers [`sync`].
 pub const WATCH: &str = "/api/v1/pods?watch=true&timeoutSeconds=1800";
-/// Tells these routes from others on the cluster's bridge.
+/// This metric distinguishes our routes from others on the cluster's bridge.
 const METRIC: u32 = 76;
 
 /// The gateway of each pod address.

@@ -13,7 +13,7 @@ const MASK: &str = "[REDACTED]";
 const MIN_VALUE_BYTES: usize = 6;
 /// Longer lines, such as Helm's release records, would make the search too large.
 const MAX_VALUE_BYTES: usize = 4096;
-/// The lines that are masked after the start of a private key without an end. An 8192-bit RSA key has 100.
+/// The most lines that are masked after a private key's BEGIN line, if END is missing. An 8192-bit RSA key has 100.
 const MAX_KEY_LINES: usize = 128;
 /// The first and second group of each pattern are kept, before and after the mask.
 const PATTERNS: [&str; 7] = [

@@ -54,7 +54,6 @@ impl Proxy {
         Self { http: self.http.or(other.http), https: self.https.or(other.https), no_proxy }
     }
 
-    /// The proxy URLs that are set.
     pub fn urls(&self) -> impl Iterator<Item = &String> {
         self.http.iter().chain(&self.https).filter(|url| !url.is_empty())
     }

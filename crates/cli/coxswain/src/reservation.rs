@@ -15,7 +15,6 @@ use crate::subnets::{self, UsedNetwork};
 
 const DIR: &str = "/var/lib/coxswain-clusters";
 
-/// The directory of reservations.
 #[derive(Debug)]
 pub struct Reservations(PathBuf);
 

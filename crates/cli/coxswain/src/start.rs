@@ -82,7 +82,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
     })?;
     nodes(steps, cluster, &cluster.nodes())?;
     steps.step("wait for DNS", cluster, &["kube-dns".to_owned()], || {
-        // These wait for objects that admission may have refused.
+        // The remaining steps wait for objects whose creation admission control may have refused.
         if deferred::is_pending(cluster) {
             return readiness::dns_server(cluster);
         }

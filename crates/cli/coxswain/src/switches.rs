@@ -35,9 +35,9 @@ pub struct Requested {
     pub dns_pods: Option<bool>,
     pub ingress: Option<bool>,
     pub ingress_image: Option<String>,
-    /// Not one of the [`Switches`]: the record's version holds it, because earlier releases must not ignore it.
+    /// This is encoded in the format version of `cluster.json`, so that earlier releases cannot ignore it.
     pub kubeadm_security: Option<bool>,
-    /// The record's version holds this too.
+    /// This is also encoded in the format version of `cluster.json`.
     pub kubernetes_version: Option<Version>,
 }
 

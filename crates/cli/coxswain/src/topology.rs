@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The IPv4 network of Services.
 pub const SERVICE_CIDR: &str = "10.96.0.0/12";
 /// The highest node number. Node addresses start at .11 in a /24.
 pub const MAX_NODES: u8 = 100;
@@ -11,7 +10,7 @@ pub const MAX_NODES: u8 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Store {
-    /// This number of kube-store members.
+    /// A kube-store cluster with this number of members.
     Members(u8),
     /// The host's etcd program.
     Etcd,

@@ -29,7 +29,6 @@ pub(crate) const START_DEADLINE: Duration = Duration::from_secs(120);
 /// The number of log lines that are shown when a daemon fails.
 const LOG_TAIL: usize = 15;
 
-/// The namespaces that a unit runs in.
 #[derive(Clone, Debug)]
 pub enum Namespaces {
     Host,
@@ -90,7 +89,7 @@ impl Unit {
         }
         let pid = self.spawn(cluster).with_context(|| format!("failed to start {}", self.program.display()))?;
         let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), boot_stamp(cluster));
-        // No fsync: the file means nothing after a reboot.
+        // The PID file needs no fsync, because it is ignored after a reboot.
         let (file, draft) = (cluster.pid_file(&self.name), cluster.pid_file(&self.name).with_extension("new"));
         let written = fs::write(&draft, record).and_then(|()| fs::rename(&draft, &file));
         written
@@ -172,7 +171,7 @@ pub fn running(cluster: &Cluster, unit: &str) -> Option<i32> {
     let mut fields = record.split_whitespace();
     let (pid, start): (i32, &str) = (fields.next()?.parse().ok()?, fields.next()?);
     reap(pid);
-    // Format version 1 has no stamp.
+    // PID files of format version 1 do not record the boot.
     let is_current = fields.next().is_none_or(|recorded| recorded == boot_stamp(cluster));
     (is_current && start_time(pid).as_deref() == Some(start)).then_some(pid)
 }
@@ -188,7 +187,6 @@ fn has_root(pid: i32) -> bool {
     Path::new(&format!("/proc/{pid}/root{READY}")).exists()
 }
 
-/// Whether any unit of the cluster is running.
 pub(crate) fn any_running(cluster: &Cluster) -> bool {
     recorded(cluster).iter().any(|unit| running(cluster, unit).is_some())
 }
@@ -248,7 +246,6 @@ pub fn recorded(cluster: &Cluster) -> Vec<String> {
     units
 }
 
-/// The last lines of a unit's log.
 pub fn tail(cluster: &Cluster, unit: &str) -> String {
     let text = fs::read_to_string(cluster.log(unit)).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();

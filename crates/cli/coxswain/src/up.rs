@@ -246,7 +246,7 @@ fn resume(
         eprintln!("Cluster {name} is running an earlier release. To upgrade it, stop it and start it again.");
         return Ok(());
     }
-    // A crash or a reboot leaves PID files, and possibly more.
+    // Leftover PID files mean a crash or a reboot, after which other state may need cleaning up too.
     if previous.is_legacy() || !unit::recorded(previous).is_empty() {
         down::stop_gracefully(previous)?;
     }

@@ -12,7 +12,7 @@ use crate::config::{Mount, NodeSettings};
 /// cluster.
 pub const KIND_VOLUMES: &str = "/var/local-path-provisioner";
 
-/// Lists the mounts at or below [`KIND_VOLUMES`].
+/// Lists the mounts at or below [`KIND_VOLUMES_DIR`].
 pub fn kind_mounts<'a>(cluster: &'a Cluster, nodes: &'a NodeSettings) -> impl Iterator<Item = &'a Mount> {
     let mounts = cluster.settings.mounts.iter().chain(nodes.nodes.values().flat_map(|node| &node.mounts));
     mounts.filter(|mount| mount.target.starts_with(KIND_VOLUMES))

@@ -1,5 +1,5 @@
-//! The unit `kube-fleet`: accepts orders, fetches packages, starts the step on the host's turn, and reports.
-//! On a control-plane node it also serves packages and gives hosts their turns.
+//! The unit `kube-fleet`: accepts rollout orders, fetches packages, starts this host's upgrade step, and reports
+//! progress. On a control-plane node it also serves packages and decides which hosts may upgrade next.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
@@ -96,7 +96,7 @@ impl Agent {
 
     /// Returns the time after which to sync again if nothing changes.
     fn sync(&mut self, was_running: bool) -> anyhow::Result<Duration> {
-        // Checked before the state is read, which the step can change until it exits.
+        // Check the step's unit before reading the state file, which the step can change until it exits.
         let is_step_active = local::is_step_active()?;
         let mut state = State::read()?;
         match state.phase {
@@ -218,7 +218,7 @@ impl Agent {
         bail!("cannot fetch the {} {}: {}", package.architecture, package.format, failures.join("; "))
     }
 
-    /// Lets the next hosts start their step. Returns the time after which to decide again.
+    /// Lets the next hosts start their upgrade. Returns the time after which to decide again.
     fn schedule(&self, api: &Api, signed: &Signed, order: &Order, published: &Published) -> anyhow::Result<Duration> {
         if order.hosts.is_empty() || published.rollout.stopped_by.is_some() || Timestamp::now() >= order.expires {
             return Ok(IDLE_PERIOD);

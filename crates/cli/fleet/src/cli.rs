@@ -139,7 +139,7 @@ impl Fleet {
         match self.command {
             Command::Init(key) => init(&*host, &key),
             Command::Enable { pin } => {
-                // The pin never comes from the API, so an unreachable or refusing one is no obstacle.
+                // The trusted key never comes from the API server, so opting in works even if this request fails.
                 let id = host.connect(None).and_then(|api| cluster::id(&api));
                 ensure!(id.ok().is_none_or(|id| id == pin.cluster()), "this pin is for another cluster");
                 enable(&pin)
@@ -235,7 +235,7 @@ fn disable(host: &dyn Host) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the flag, after a space, with which a joining host pins what this host has pinned.
+/// Returns the `--fleet-pin` flag, after a space, that makes a joining host trust the same signing key as this host.
 ///
 /// It is empty unless this host has opted in to the cluster behind `api`. The pin never comes from the API.
 pub fn join_flag(api: &Api) -> String {
@@ -263,7 +263,7 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Op
     options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Apply(change), paths)
 }
 
-/// Needs up to two orders, because no daemon may be newer than an API server: control-plane nodes finish in the second.
+/// Moves the cluster to a Kubernetes version in up to two rollouts, because no daemon may be newer than an API server.
 fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<()> {
     let target = choice::requested(Some(version))?.context("--kubernetes-version must be a version, such as v1.37")?;
     let (pin, stored) = (Trust::read()?.pin, version_move::stored::fetch(&host.connect(None)?)?);

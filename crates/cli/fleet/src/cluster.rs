@@ -20,7 +20,7 @@ pub fn watch_path() -> String {
     format!("{CONFIG_MAPS}?watch=true&timeoutSeconds=1800&fieldSelector=metadata.name%3D{CONFIG_MAP}")
 }
 
-/// The UID of `kube-system`, which survives a restore and a CA rotation.
+/// Returns the UID of the `kube-system` namespace, which survives a restore and a CA rotation.
 pub fn id(api: &Api) -> anyhow::Result<String> {
     Ok(api.get("/api/v1/namespaces/kube-system")?["metadata"]["uid"].as_str().unwrap_or_default().to_owned())
 }

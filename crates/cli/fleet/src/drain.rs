@@ -4,7 +4,6 @@ use anyhow::{bail, ensure};
 use host_setup::rest::{Api, each};
 use serde_json::{Value, json};
 
-/// How many pods an error message names.
 const MAX_NAMED: usize = 5;
 
 pub fn is_cordoned(api: &Api, node: &str) -> anyhow::Result<bool> {

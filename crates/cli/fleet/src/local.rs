@@ -21,10 +21,10 @@ pub const UNITS: [&str; 2] = [AGENT_UNIT, STEP_UNIT];
 
 pub const RELEASES: &str = "/opt/coxswain";
 pub const DIR: &str = "/opt/coxswain/fleet";
-/// Outside `/etc/kubernetes`, where `kube-certs` writes what it reads from the API. The agent cannot write it either.
+/// Holds the trusted key. Neither the agent nor `kube-certs`, which both act on data from the API, can write here.
 const TRUST: &str = "/opt/coxswain/fleet/trust.json";
 const STATE: &str = "/opt/coxswain/fleet/agent/state.json";
-/// Packages, named by their SHA-256.
+/// The directory of downloaded packages, which are named by their SHA-256.
 pub(crate) const PACKAGES: &str = "/opt/coxswain/fleet/agent/packages";
 
 static LACKS_WIREGUARD: LazyLock<bool> =
@@ -88,7 +88,7 @@ pub fn release(link: &str) -> Option<String> {
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct State {
-    /// In the same file as `sequence`, so that a host that loses its sequence number matches no earlier order.
+    /// The host's random ID. It is lost together with `sequence`, so earlier orders can never be replayed to this host.
     pub id: String,
     /// The highest sequence number that the host has seen, and that order.
     pub sequence: u64,

@@ -1,4 +1,4 @@
-//! The order, its signature, and the pin that hosts verify it against. Pure.
+//! The signed order that describes a rollout, and the trusted public key that hosts verify it against. Pure.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -148,7 +148,7 @@ pub struct Member {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Action {
     Apply(Change),
-    /// Undoes the change with this [`Change::id`] on the hosts where it was the last one.
+    /// Undoes the change with this [`ReleaseChange::id`] on the hosts where it was the last one.
     Rollback {
         change: String,
     },
@@ -156,7 +156,7 @@ pub enum Action {
     Move {
         to: String,
     },
-    /// Only supersedes earlier orders.
+    /// Stops the rollout by replacing earlier orders, and changes no host.
     Cancel,
 }
 
@@ -171,7 +171,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Stays the same when a change is ordered again after a stop, so that one rollback undoes it on all hosts.
+    /// Returns an ID that stays the same if a stopped rollout is ordered again, so one rollback undoes it on all hosts.
     pub fn id(&self) -> String {
         hex::encode(&digest(&SHA256, json!([self.version, self.config]).to_string().as_bytes()).as_ref()[..8])
     }

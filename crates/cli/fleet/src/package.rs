@@ -16,7 +16,7 @@ use crate::order::{Format, Package};
 const MAX_PACKAGE_BYTES: u64 = 1 << 30;
 const MAX_UNPACKED_BYTES: u64 = 2 << 30;
 const MAX_ENTRIES: usize = 4096;
-/// The limit for a version and for an architecture.
+/// The length limit of a package's version and of its architecture name.
 const MAX_NAME_BYTES: usize = 100;
 const BUFFER_BYTES: usize = 256 << 10;
 /// A release that has this unit also has the agent, and the flags that the step passes to kubeadm.

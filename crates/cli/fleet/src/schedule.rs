@@ -17,7 +17,7 @@ use crate::report::Phase;
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rollout {
-    /// The hosts that have been given their turn.
+    /// The hosts that have been allowed to start their upgrade.
     pub turns: BTreeSet<String>,
     /// The first host that failed.
     pub stopped_by: Option<String>,
@@ -62,7 +62,7 @@ pub fn progress(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Times
     }
 }
 
-/// Returns the rollout with the turns that are due, or stopped if a host has failed.
+/// Returns the rollout with the next hosts allowed to start, or marked as stopped if a host has failed.
 pub fn decide(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> Rollout {
     let mut next = rollout.clone();
     match progress(order, hosts, rollout, now) {
@@ -80,7 +80,7 @@ fn due(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> 
     let has_turn = |host: &Observed| rollout.turns.contains(&host.name);
     let is_pending = |host: &Observed| host.is_control_plane && host.phase != Phase::Done;
 
-    // A host holds its slot until it is done and Ready, and takes it again if it stops being Ready.
+    // A host counts against the batch size until it is done and Ready, and again if it stops being Ready.
     let holds_slot =
         |host: &&Observed| host.is_running || (has_turn(host) && !(host.phase == Phase::Done && is_healthy(host)));
     let mut busy = Vec::from_iter(hosts.iter().filter(holds_slot));
@@ -93,7 +93,7 @@ fn due(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> 
 
     let is_control_planes_turn = hosts.iter().any(is_pending);
     let slots = if is_control_planes_turn {
-        // All must be up, for quorum, and have the packages, so that the rollout depends on no single host.
+        // All control-plane nodes must be up, for quorum, and have the packages, so that any of them can serve those.
         let is_prepared = |host: &Observed| is_healthy(host) && matches!(host.phase, Phase::Waiting | Phase::Done);
         usize::from(busy.is_empty() && hosts.iter().filter(|host| host.is_control_plane).all(is_prepared))
     } else if busy.iter().any(|host| host.is_control_plane) {

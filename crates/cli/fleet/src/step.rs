@@ -125,7 +125,7 @@ impl Step<'_> {
         }
     }
 
-    /// Repeats `attempt` until it succeeds or `limit` has passed, and only while it is still this host's turn.
+    /// Repeats `attempt` until it succeeds or `limit` has passed, as long as the rollout lets this host proceed.
     fn wait(
         &mut self,
         order: &Order,

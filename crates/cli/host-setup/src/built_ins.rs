@@ -1,4 +1,4 @@
-//! Makes the built-in DNS, metrics API and default StorageClass yield to the add-ons that replace them.
+//! Withdraws the built-in DNS, metrics API and default StorageClass when add-ons replace them.
 //!
 //! A replacement is recognized from the cluster's objects, so it survives restarts, upgrades and restores.
 //! kubeadm and local clusters share this module.
@@ -38,7 +38,7 @@ pub struct Disabled {
 /// Applies the objects of the built-ins, except those that are replaced, and deletes those that are disabled.
 ///
 /// Objects that an add-on has taken over are never changed or deleted. If admission refuses some writes, the others
-/// are still made, and the error is [`Refused`].
+/// are still made, and the error is [`AdmissionRefused`].
 pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result<()> {
     let dns_service = objects.iter().find(|one| one["kind"] == "Service" && one["metadata"]["name"] == "kube-dns");
     let serves_dns = match dns_service.filter(|_| !disabled.dns) {
@@ -110,7 +110,7 @@ fn has_selector(service: &Value) -> bool {
     service["spec"]["selector"].as_object().is_some_and(|selector| !selector.is_empty())
 }
 
-/// The add-ons' versions of the role have further labels, and list pods first.
+/// Recognizes the role that we created. Add-ons' roles of that name have further labels, and list pods first.
 fn is_old_reader(role: &Value) -> bool {
     let rule =
         json!({"apiGroups": ["metrics.k8s.io"], "resources": ["nodes", "pods"], "verbs": ["get", "list", "watch"]});
@@ -124,7 +124,7 @@ fn is_old_reader_bound(api: &Api) -> anyhow::Result<bool> {
     Ok(bindings.iter().flatten().any(|binding| binding["roleRef"]["name"] == "system:aggregated-metrics-reader"))
 }
 
-/// The watch requests whose events call for [`reconcile`].
+/// Returns the watch requests whose events trigger [`reconcile`].
 pub fn watches() -> [String; 4] {
     let (api_services, metrics) = METRICS_API.rsplit_once('/').unwrap_or_default();
     let watch = "watch=true&timeoutSeconds=1800";
@@ -138,7 +138,7 @@ pub fn watches() -> [String; 4] {
 
 /// Withdraws the built-in DNS endpoints, DNS pods, v1 metrics API and default StorageClass if an add-on has replaced them.
 pub fn reconcile(api: &Api) -> anyhow::Result<()> {
-    // In this order, a DaemonSet that is being created is never seen without its Service.
+    // Read the DaemonSet first, so that one that is being created is never seen without its Service.
     let has_pods = api.find(&format!("{DAEMON_SETS}/{}", dns_pods::NAME))?.is_some();
     let dns = Dns::fetch(api)?;
     if has_pods && !dns.uses_pods() {
@@ -194,7 +194,7 @@ fn is_built_in(slice: &Value) -> bool {
 impl Dns {
     /// Reads the objects from the cluster.
     pub fn fetch(api: &Api) -> anyhow::Result<Self> {
-        // In this order, a Service and slice that are being created never look like a slice without a Service.
+        // List the slices first, so that one that is being created is never seen without its Service.
         let slices = api.list(&format!("{SLICES}?{DNS_SLICES}"))?;
         Ok(Self { service: api.find(&format!("{SERVICES}/kube-dns"))?, slices })
     }
@@ -238,7 +238,7 @@ impl Dns {
     }
 }
 
-/// The merge patch that makes the built-in class give up the default to a newer or a limited class, or take it back.
+/// Returns a patch that makes the built-in class the default only while no newer or size-limited class is a default.
 fn default_class_patch(classes: &[Value]) -> Option<Value> {
     let is_ours = |class: &Value| class["metadata"]["name"] == "local" && class["provisioner"] == "coxswain.io/local";
     let has = |class: &Value, annotation: &str| class["metadata"]["annotations"][annotation] == "true";

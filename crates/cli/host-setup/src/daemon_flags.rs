@@ -1,7 +1,7 @@
 //! The flags of the daemons that both kubeadm and local clusters run, and the kubelet's configuration. Pure.
 //!
 //! Each daemon has one method of [`Cluster`], and each difference between the two kinds of cluster is a match on
-//! [`Kind`]. Callers add only what the other has no equivalent for: users' settings, and a local cluster's ports and
+//! [`ClusterKind`]. Callers add only what the other kind lacks: users' settings, and a local cluster's ports and
 //! directories.
 //!
 //! A change here reaches existing clusters. kubeadm compares its files byte for byte, so even the order of flags

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-/// Private keys and kubeconfigs.
+/// The file mode of private keys and kubeconfigs.
 pub const PRIVATE: u32 = 0o600;
-/// Certificates.
+/// The file mode of certificates.
 pub const PUBLIC: u32 = 0o644;
 
 /// Writes a file atomically: to a temporary file that is synced and then renamed.

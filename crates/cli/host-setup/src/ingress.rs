@@ -114,7 +114,7 @@ fn objects(settings: &Settings, has_gateway_api: bool) -> Vec<Value> {
     all
 }
 
-/// Any argument of a provider also enables it.
+/// Returns Traefik's provider flags. Passing any flag of a provider also enables that provider.
 fn provider_args(address: Option<IpAddr>, has_gateway_api: bool) -> Vec<String> {
     const INGRESS: &str = "--providers.kubernetesingress.ingressendpoint";
     const GATEWAY: &str = "--providers.kubernetesgateway.statusaddress";

@@ -26,7 +26,7 @@ pub const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesign
 pub const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 const PAGE_SIZE: usize = 250;
-/// The API server ends a write after 34 s.
+/// This exceeds the API server's own timeout for writes, which is 34 s.
 const MAX_WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A blocking client of the API server.
@@ -34,7 +34,7 @@ pub struct Api {
     client: client::kube::Client,
     /// The time limit of one request.
     timeout: Duration,
-    /// The time that is left of [`Api::with_write_limit`].
+    /// The time that is left of [`Api::with_write_time_limit`].
     write_limit: Option<Mutex<Duration>>,
     /// The configuration of the client, for connections that upgrade.
     context: Option<Box<Kubeconfig>>,
@@ -51,7 +51,7 @@ impl Api {
         Self { timeout, ..Self::new(self.client.clone()) }
     }
 
-    /// Limits the total time of this client's writes. A write that times out then fails with [`Refused`], because a
+    /// Limits the total time of this client's writes. One that times out fails with [`AdmissionRefused`], because a
     /// webhook that does not answer has that effect.
     #[must_use]
     pub fn with_write_limit(self, total: Duration) -> Self {
@@ -126,7 +126,7 @@ impl Api {
         answer.filter(is_in_time).ok_or_else(late)?.with_context(|| format!("{method} {path}"))
     }
 
-    /// Returns `None` if the object does not exist. A write that admission refuses fails with [`Refused`].
+    /// Returns `None` if the object does not exist. A write that admission refuses fails with [`AdmissionRefused`].
     fn send(&self, method: Method, path: &str, kind: &str, body: Option<&Value>) -> anyhow::Result<Option<Value>> {
         let (head, body) = self.exchange(method.clone(), path, kind, body)?.into_parts();
         if head.status.is_success() {

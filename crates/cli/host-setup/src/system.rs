@@ -124,7 +124,7 @@ pub fn mounts_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(mounts.map(|mount| mount.point).filter(|point| point.starts_with(directory) && point != directory).collect())
 }
 
-/// Prints a question to `out`, and reads the answer from standard input. Anything but yes, including its end, is no.
+/// Prints a question to `out`, and reads the answer from standard input. Anything but yes, including EOF, means no.
 pub fn confirm(mut out: impl Write, question: &str) -> anyhow::Result<bool> {
     write!(out, "{question} [y/N]: ").and_then(|()| out.flush())?;
     let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();

@@ -86,7 +86,7 @@ impl Volume {
 }
 
 impl VolumeHost {
-    /// Returns the best record of each directory, by its path on this host.
+    /// Returns the saved PV details of each volume directory, by its path on this host.
     pub(crate) fn records(&self) -> anyhow::Result<BTreeMap<PathBuf, Record>> {
         let mut found = BTreeMap::new();
         for (name, path) in entries(&(self.on_host)("", &self.parent))? {
@@ -164,7 +164,7 @@ impl VolumeHost {
         for (node, _) in &self.nodes {
             for pod in self.api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))? {
                 let list = format!("/api/v1/namespaces/{}/persistentvolumeclaims", api::meta::namespace(&pod));
-                // The pod may be gone by now, and with it the permission.
+                // A node may read a PVC only while one of its pods uses it, and that pod may be gone by now.
                 let volume_name = |volume: &Value| {
                     let claim = volume["persistentVolumeClaim"]["claimName"].as_str()?;
                     self.api.get(&format!("{list}/{claim}")).ok()?["spec"]["volumeName"].as_str().map(str::to_owned)
@@ -189,7 +189,7 @@ impl VolumeHost {
         Ok(volume)
     }
 
-    /// Like [`Self::orphan`], but also demands proof that no PV of another name uses the directory.
+    /// Like [`Self::find_orphan`], but also demands proof that no PV of another name uses the directory.
     pub(crate) fn removable(&self, name: &str) -> anyhow::Result<Volume> {
         ensure!(
             self.may_list,

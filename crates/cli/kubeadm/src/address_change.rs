@@ -1,7 +1,7 @@
 //! Detects and applies a change of this node's IP addresses.
 //!
-//! [`plan`] decides which [`Moves`] a node makes, from its interfaces and its [`Record`]. They are applied to the text of
-//! the installed configuration, so they also work for releases whose flags this program cannot generate.
+//! [`plan_address_change`] derives an [`AddressMapping`] from the interfaces and the [`AddressRecord`]. It rewrites the
+//! installed configuration as text, so it also works for releases whose flags this program cannot generate.
 
 mod decision;
 mod interfaces;

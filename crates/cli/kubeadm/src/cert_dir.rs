@@ -9,7 +9,6 @@ use host_setup::files;
 use crate::config::{Host, Servers};
 use crate::paths::{self, PKI};
 
-/// Directories that the systemd units cannot see.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
 /// Checks that the daemons could use the host's `certificatesDir`.

@@ -50,7 +50,7 @@ pub fn use_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes the sysctl file, and restores containerd's configuration if [`use_dir`] changed it.
+/// Removes the sysctl file, and restores containerd's configuration if [`use_plugin_dir`] changed it.
 ///
 /// The copies stay, like the plugin's own files: a runtime that has always searched their directory may need them.
 pub fn undo() -> anyhow::Result<()> {
@@ -104,7 +104,7 @@ fn with_dir(config: &str, old: &str, new: &str) -> String {
     result
 }
 
-/// Undoes [`with_dir`].
+/// Undoes [`with_bin_dir`].
 fn restored(config: &str) -> String {
     let (mut result, mut lines) = (String::new(), config.split_inclusive('\n').peekable());
     while let Some(line) = lines.next() {

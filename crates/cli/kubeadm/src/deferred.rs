@@ -1,4 +1,4 @@
-//! Writes that admission refused during a command. The command warns and goes on, and `kube-certs` repeats them.
+//! Handles API writes that admission refused during a command, which warns and goes on. `kube-certs` retries them.
 //!
 //! Each is a file in `/etc/kubernetes`, so it survives a reboot. Repeated writes pass through admission like any other.
 
@@ -26,7 +26,7 @@ pub const FILES: [&str; 6] = [
 ];
 /// The total time for which a step waits for writes, which an unreachable webhook can delay one by one.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
-/// The same limit for a new cluster, which has no webhooks, and for retries in the background.
+/// The total time to wait for writes in a new cluster, which has no webhooks, and in background retries.
 const LONG_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ pub enum Write {
 struct Record {
     #[serde(flatten)]
     write: Write,
-    /// The first refusal.
+    /// The error with which admission control first refused the write.
     reason: String,
 }
 

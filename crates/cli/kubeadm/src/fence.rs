@@ -1,6 +1,6 @@
 //! Keeps a control-plane node stopped after a restore or `kubeadm recover quorum` has continued its cluster without it.
 //!
-//! `kube-certs` writes [`SUPERSEDED`], and no other unit starts while that file exists.
+//! `kube-certs` writes [`FENCED_MARKER`], and no other unit starts while that file exists.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub fn watch(host: &Host) {
     }
     let (own, notifier) = (host.address().ip(), Arc::new(OnceLock::new()));
     let (mut notices, found) = (NoticeWatcher::new(host), notifier.clone());
-    // Before the store starts and writes to its log again.
+    // Record the downtime now, because it is derived from the store's log, which changes once the store starts.
     notices.record_downtime(true);
     let (host, mut peers) = (host.clone(), Peers::default());
     let mut poll = move || {
@@ -62,7 +62,7 @@ pub fn watch(host: &Host) {
     std::thread::spawn(move || fence::send_notices(own, PERIOD));
 }
 
-/// Decides whether a notice comes from a host that has replaced this cluster, or from one that holds a trial copy.
+/// Decides whether a restore notice means that this cluster was replaced, or only that a trial copy was restored.
 struct NoticeWatcher {
     host: Host,
     member: OwnMember,
@@ -101,7 +101,7 @@ impl NoticeWatcher {
         }
     }
 
-    /// Waits for a notice of a restore during a downtime, or of one that the workers have followed. Returns its sender.
+    /// Waits for notice of a restore made while this member was down, or that workers moved to. Returns its sender.
     fn wait(&mut self) -> Option<IpAddr> {
         (0..SLOW_PERIODS).cycle().find_map(|round| {
             std::thread::sleep(PERIOD);

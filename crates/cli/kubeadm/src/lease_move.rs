@@ -92,7 +92,7 @@ impl MoveLeases {
             Action::Cancel(id) => cancel(&mut target, &mut source, id).await.context(INTERRUPTED)?,
             Action::CleanUp => {}
         }
-        // With a claim, these Leases may be the copies of a later move.
+        // If the source is reserved for another move, its Leases may be that move's copies, and must stay.
         if source.state.open_claim().is_none() {
             let deleted = source.write(None, Claim::Keep, vec![source.delete_leases()]).await;
             deleted.context("the Leases were moved, but their old copies remain: run this command again")?;
@@ -125,7 +125,7 @@ impl MoveLeases {
     }
 
     async fn transfer(&self, source: &mut LeaseStore, target: &mut LeaseStore, action: Action) -> anyhow::Result<()> {
-        // Most of the raising happens here, while the Leases are still served.
+        // Raise the target's revision most of the way now, while the Leases are still served.
         self.raise(source, target).await?;
         // An earlier run may still freeze the source, so its ID is reused. Rewriting the claim fails its later writes.
         let id = target.state.open_claim().map_or_else(|| format!("{:032x}", rand::random::<u128>()), str::to_owned);

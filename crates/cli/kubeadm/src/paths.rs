@@ -20,7 +20,7 @@ pub const DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";
 pub const SNAPSHOTS: &str = "/var/lib/kubeadm/snapshots";
-/// Scheduled backups.
+/// The directory of scheduled backups.
 pub const BACKUPS: &str = "/var/lib/kubeadm/backups";
 /// Image archives that the node imports.
 pub const IMAGES: &str = "/var/lib/kubeadm/images";

@@ -187,7 +187,7 @@ impl Plan {
     }
 
     pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path, revoked: Vec<Change>) -> Self {
-        // Before the API server starts, so that it never accepts what was revoked.
+        // Revocations are written before the API server starts, so that it never accepts revoked credentials.
         let start_store = (host.has_store() && !revoked.is_empty()).then(|| Step::Start(vec!["kube-store"]));
         let revoke = start_store.into_iter().chain((!revoked.is_empty()).then_some(Step::Revoke(revoked)));
         self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])

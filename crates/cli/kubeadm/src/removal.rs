@@ -17,7 +17,7 @@ use crate::{addons, fence, node_addresses, revocation};
 
 /// The time limit for a change of the store's membership.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Long enough for an election.
+/// This is long enough for the store to elect a leader.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The API server of a control-plane node that stays in the cluster.

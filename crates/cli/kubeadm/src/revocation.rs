@@ -64,7 +64,7 @@ fn kept_keys(nodes: &[Value], removed: &str, now: Timestamp) -> anyhow::Result<S
     Ok(kept.join("\n"))
 }
 
-/// Locks the node out, so that it cannot get a certificate that is newer than the cutoff that [`finish`] chooses.
+/// Locks the node out, so that it gets no certificate newer than the cutoff that [`finish_revocation`] chooses.
 pub fn begin(api: &Api, name: &str) -> anyhow::Result<()> {
     let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
     if api.find(&path)?.is_none() {

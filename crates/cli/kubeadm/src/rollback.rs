@@ -69,7 +69,7 @@ pub fn check(previous: &Path, host: &Host, reverted: Option<&str>) -> anyhow::Re
              steps by release\" in upgrade.md"
         );
     }
-    // Earlier releases lack this subcommand, and know neither limited volumes nor moves.
+    // Earlier releases lack this subcommand, and support neither size-limited volumes nor volume moves.
     let knows_moves = system::run(&kubeadm, &["volumes", "move", "--help"]).is_ok();
     if !knows_moves {
         obstacles.extend(limited_images(Path::new(DEFAULT_PARENT)));
@@ -139,7 +139,7 @@ fn unsupported_keys(pki: &Path) -> Vec<String> {
 
 const TO_DIRECTORY: &str = "run `kubeadm volumes move NAMESPACE/NAME --to-class local --delete-source`";
 
-/// Finds this host's limited volumes without the API server.
+/// Finds this host's size-limited volumes without the API server.
 fn limited_images(parent: &Path) -> Vec<String> {
     let paths = parent.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     let is_image =
@@ -164,7 +164,7 @@ fn newer_volume(volume: &Value, node: &str) -> Option<String> {
     let (annotations, name) = (&volume["metadata"]["annotations"], api::meta::name(volume));
     let state = annotations[MOVE].as_str().map(|text| serde_json::from_str::<Value>(text).unwrap_or_default());
     let spec = &volume["spec"];
-    // `limited_images` has named these.
+    // `limited_volume_problems` has already reported these volumes.
     let is_named = spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0] == node
         && spec["local"]["path"]
             .as_str()

@@ -55,7 +55,7 @@ pub fn read(host: &Host) -> anyhow::Result<Files> {
     host.secrets().iter().map(|name| Ok((name.clone(), files::text(host.locate(&paths::etc(name)))?))).collect()
 }
 
-/// Writes those files that are listed in [`Host::secrets`].
+/// Writes those files that are listed in [`Host::shared_key_files`].
 pub fn write(host: &Host, all: &Files) -> anyhow::Result<()> {
     for (name, text) in host.secrets().iter().filter_map(|name| all.get_key_value(name)) {
         files::ensure(&paths::etc(name), text, if name.ends_with(".crt") { files::PUBLIC } else { PRIVATE })?;

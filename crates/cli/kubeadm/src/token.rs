@@ -14,7 +14,7 @@ use crate::config::{BootstrapToken, Host};
 use crate::{cluster_state, shared_keys};
 
 pub const CERTS: &str = "kubeadm-certs";
-/// The same as upstream's.
+/// The lifetime of the uploaded certificates, as in upstream's kubeadm.
 const CERTS_TTL: SignedDuration = SignedDuration::from_hours(2);
 const GROUP: &str = "system:bootstrappers:kubeadm:default-node-token";
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";

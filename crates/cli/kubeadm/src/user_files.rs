@@ -75,7 +75,7 @@ fn in_extra_args(host: &Host, logs: bool) -> Vec<PathBuf> {
     values.filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
 }
 
-/// The files that a restore regenerates, or takes from [`Host::secrets`].
+/// The files that a restore regenerates, or takes from [`Host::shared_key_files`].
 fn managed_files(host: &Host) -> BTreeSet<PathBuf> {
     let wanted = host.wanted(&Servers::new());
     let pairs =

@@ -49,7 +49,7 @@ impl Component {
     }
 }
 
-/// Downward API values differ between nodes, so they get an example.
+/// Downward API values differ between nodes, so an example value is used for them.
 fn variable(entry: &Value) -> Option<(String, String)> {
     let field = entry["valueFrom"]["fieldRef"]["fieldPath"].as_str();
     let example = field.map(|field| if field.contains("IP") { "192.0.2.1" } else { "example" });

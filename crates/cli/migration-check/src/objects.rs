@@ -32,9 +32,9 @@ const KINDS: &[(&str, Option<&str>)] = &[
 ];
 const TEMPLATE: Option<&str> = Some("/spec/template/spec");
 
-/// Upstream's kubelet waits for the controller manager to attach these.
+/// Upstream's kubelet waits for the controller manager to attach volumes of these types.
 const ATTACHED: [&str; 3] = ["fc", "flexVolume", "iscsi"];
-/// Upstream has removed or disabled these too.
+/// Upstream has removed or disabled these volume types too.
 const REMOVED: [&str; 9] =
     ["cephfs", "flocker", "gitRepo", "glusterfs", "photonPersistentDisk", "quobyte", "rbd", "scaleIO", "storageos"];
 

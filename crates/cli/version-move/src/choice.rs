@@ -1,4 +1,4 @@
-//! Decides which version a command means. Pure.
+//! Decides which Kubernetes version a command selects. Pure.
 
 use anyhow::ensure;
 use features::Version;
@@ -11,8 +11,8 @@ pub fn requested(text: Option<&str>) -> anyhow::Result<Option<Version>> {
     text.map_or(Ok(None), named).map_err(anyhow::Error::msg)
 }
 
-/// Like [`requested`], for `kubeadm upgrade`. Scripts pass the output of `kubeadm version` to mean this release. That
-/// is the same for every cluster, so it requests no move.
+/// Like [`requested_version`], for `kubeadm upgrade`. Scripts pass `kubeadm version`'s output to mean this release.
+/// That is the same for every cluster, so it requests no move.
 pub fn requested_move(text: Option<&str>) -> anyhow::Result<Option<Version>> {
     requested(text.filter(|text| !text.starts_with(daemon::VERSION)))
 }

@@ -1,4 +1,4 @@
-//! Moves one host of a kubeadm cluster.
+//! Moves one host of a kubeadm cluster to another Kubernetes version.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -4,7 +4,7 @@
 //!    Its [`Report`] lists what the move could break, and what it would lose.
 //! 2. The cluster records its new version.
 //! 3. Each host switches its daemons as far as the `order` allows: no daemon is ever newer than an API server.
-//!    [`Move`] does this for a kubeadm [`Host`].
+//!    [`VersionMove`] does this for a kubeadm [`Host`].
 //!
 //! Nothing records progress. Each run compares what is running with the cluster's version, so it can be repeated.
 

@@ -1,4 +1,4 @@
-//! Checks the cluster's objects and settings against the gates that a move switches.
+//! Checks the cluster's objects and settings against the feature gates that differ between two Kubernetes versions.
 
 use api::{meta, resources};
 use features::{Features, Gate, Version, fields};

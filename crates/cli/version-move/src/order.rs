@@ -35,7 +35,7 @@ fn build(version: &str) -> Option<&str> {
     version.split_once("+coxswain").map(|(_, build)| build)
 }
 
-/// Returns the version of a kubelet of ours. Other kubelets, such as virtual ones, take no part in a move.
+/// Returns the version of a kubelet of ours. A version change ignores other kubelets, such as virtual ones.
 fn emulated(kubelet: &str) -> Option<Version> {
     build(kubelet).and(kubelet.parse().ok())
 }

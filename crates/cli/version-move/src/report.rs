@@ -11,13 +11,13 @@ const MAX_SHOWN: usize = 50;
 /// The affected objects, by the problem and its fix.
 pub(crate) type Findings = BTreeMap<String, Vec<String>>;
 
-/// The result of [`crate::Change::check`].
+/// The result of [`crate::VersionChange::check`].
 #[derive(Debug, Default)]
 pub struct Report {
     pub(crate) to: Version,
-    /// These need confirmation.
+    /// What the move could break. The user must confirm these findings.
     pub(crate) risks: Findings,
-    /// These prevent the move.
+    /// What the move would lose. Any of these findings prevents the move.
     pub(crate) losses: Findings,
 }
 
@@ -25,7 +25,7 @@ fn render(findings: &Findings) -> String {
     let mut lines = Vec::new();
     for (problem, objects) in findings {
         lines.push(format!("- {problem}:\n"));
-        // Tenants choose parts of this text.
+        // Tenants choose parts of this text, so control characters are removed before it reaches a terminal.
         lines.extend(objects.iter().take(MAX_SHOWN).map(|it| format!("    {}\n", it.replace(char::is_control, " "))));
         lines.extend((objects.len() > MAX_SHOWN).then(|| format!("    and {} more\n", objects.len() - MAX_SHOWN)));
     }
@@ -53,12 +53,12 @@ impl Report {
         format!("Kubernetes {} could break:\n{}", self.to, render(&self.risks))
     }
 
-    /// Fails for losses. Prints the risks to standard error, and asks for confirmation unless `is_confirmed`.
+    /// Fails if the move would lose data. Prints the risks to stderr, and prompts unless `is_confirmed`.
     pub fn approve(&self, is_confirmed: bool) -> anyhow::Result<()> {
         self.confirm(is_confirmed || self.risks.is_empty())
     }
 
-    /// Like [`Self::approve`], but also asks if there are no risks.
+    /// Like [`Self::confirm_if_risky`], but also asks if there are no risks.
     pub fn confirm(&self, is_confirmed: bool) -> anyhow::Result<()> {
         self.check_losses()?;
         eprint!("{}", self.risks());

@@ -24,7 +24,7 @@ const MAX_PODS_SHOWN: usize = 3;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Mount {
     Context(String),
-    /// Without a label, for this reason.
+    /// The volume is mounted without an SELinux label. The string says why.
     Plain(&'static str),
 }
 
@@ -57,7 +57,7 @@ impl VolumeSharing {
 
     pub fn add_volume(&mut self, volume: &Value) {
         let (spec, claim) = (&volume["spec"], &volume["spec"]["claimRef"]);
-        // ReadWriteOncePod volumes are mounted with a context in 1.36 too.
+        // ReadWriteOncePod volumes are already mounted with a context in 1.36, so the new version changes nothing.
         let changes = spec["volumeMode"] != "Block" && !each(&spec["accessModes"]).any(|it| it == "ReadWriteOncePod");
         if let Some(id) = self.identify(spec).filter(|_| changes) {
             self.claims.insert((text(&claim["namespace"]).to_owned(), text(&claim["name"]).to_owned()), id);
@@ -108,7 +108,7 @@ impl VolumeSharing {
     }
 }
 
-/// Takes the security contexts of a pod and of one of its containers.
+/// Returns how a container's volumes must be mounted, given the security contexts of the pod and the container.
 fn mount(pod: &Value, container: &Value) -> Mount {
     let options = if container["seLinuxOptions"].is_object() { container } else { pod };
     let [user, level] = ["user", "level"].map(|field| text(&options["seLinuxOptions"][field]));

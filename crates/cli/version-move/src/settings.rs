@@ -28,7 +28,7 @@ impl Settings {
         versions::values(self.arguments.get(daemon).map_or(&[][..], Vec::as_slice), flag)
     }
 
-    /// Returns a daemon whose arguments set [`FLAG`], which a move then cannot change, and that version.
+    /// Returns a daemon whose user-supplied arguments set [`EMULATION_FLAG`], and that version, which we cannot change.
     pub fn pinned(&self) -> Option<(&'static str, Version)> {
         self.all_pinned().next()
     }
@@ -37,7 +37,7 @@ impl Settings {
         self.arguments.iter().filter_map(|(daemon, arguments)| Some((*daemon, versions::of_arguments(arguments)?)))
     }
 
-    /// Fails if [`Self::pinned`] finds a daemon.
+    /// Fails if [`Self::first_pinned_daemon`] finds a daemon.
     pub fn check_not_pinned(&self) -> anyhow::Result<()> {
         let Some((daemon, _)) = self.pinned() else { return Ok(()) };
         anyhow::bail!(
@@ -98,7 +98,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Describes the move. [`Self::check`] finds its effects.
+    /// Describes a change of the Kubernetes version. [`Self::check`] finds its effects.
     pub fn new(settings: Settings, from: Version, to: Version) -> Self {
         Self { settings, from, to }
     }

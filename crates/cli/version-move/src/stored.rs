@@ -15,7 +15,7 @@ pub fn of(map: &Value) -> anyhow::Result<Version> {
     version.map_err(anyhow::Error::msg).context("invalid kubernetesVersion in ConfigMap kube-system/kubeadm-config")
 }
 
-/// Reads the cluster's version.
+/// Reads the cluster's Kubernetes version from the ConfigMap.
 pub fn fetch(api: &Api) -> anyhow::Result<Version> {
     of(&api.get(PATH)?)
 }

@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use crate::versions::{self, DAEMONS, FLAG, Versions};
 
 const CURRENT: &str = "/opt/coxswain/current";
-/// Exists from before the files change until all daemons have restarted.
+/// This file marks an unfinished version switch. It is removed once all daemons have restarted.
 const SWITCHING: &str = "/opt/coxswain/current/switching";
 const RECORD: &str = "host.json";
-/// The record's last field. It is absent at 1.36, because earlier releases refuse unknown fields.
+/// The last field of `host.json`. It is absent at 1.36, because earlier releases refuse unknown fields.
 const FIELD: &str = "kubernetesVersions";
 const ARGUMENTS: &str = "KUBEADM_ARGS='";
 
@@ -38,7 +38,7 @@ fn with_flag(environment: &str, argument: Option<String>) -> String {
     format!("{head}{ARGUMENTS}{argument}{}", rest.map_or(arguments, |(_, rest)| rest))
 }
 
-/// Returns the files that do not have these versions, with their new contents. The record comes first.
+/// Returns the files that do not have these versions, with their new contents. `host.json` comes first.
 fn edits(release: &Path, versions: Versions) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let ((mut record, before), mut all) = (record(release)?, Vec::new());
     if let Some(fields) = record.as_object_mut().filter(|_| before != versions) {
@@ -64,7 +64,7 @@ pub fn configured() -> anyhow::Result<Versions> {
     Ok(record(CURRENT.as_ref())?.1)
 }
 
-/// Returns the host's daemons that have the flag, and are stopped or run at another version.
+/// Returns the host's daemons that accept `--emulated-version`, and are stopped or run at another version.
 fn pending(versions: Versions) -> Vec<&'static str> {
     let is_installed = |daemon: &&str| Path::new(CURRENT).join(format!("{daemon}.env")).exists();
     let version = |daemon| system::arguments(daemon).map(|it| versions::of_arguments(&it).unwrap_or_default());
@@ -103,7 +103,7 @@ pub(crate) fn check_supported(release: &Path, version: Version) -> anyhow::Resul
     files::write(path.as_ref(), &document.to_string(), PRIVATE)?;
     let outcome = system::run(&release.join("kubeadm").to_string_lossy(), &["config", "validate", "--config", &path]);
     files::remove(path)?;
-    // Other errors are about the host, not about the version.
+    // Only an error that names `kubernetesVersion` means that the version is unsupported. Others concern the host.
     ensure!(
         !outcome.is_err_and(|error| error.to_string().contains("kubernetesVersion")),
         "cannot roll back to the previous release, which does not support Kubernetes {version}: first move the cluster \

@@ -20,7 +20,7 @@ pub struct Versions {
     /// The API server's version. On a worker, it equals `others`.
     #[serde(with = "text")]
     pub api_server: Version,
-    /// The version of the other [`DAEMONS`]. It is never the newer one.
+    /// The version of the other [`DAEMONS`]. It is never newer than `api_server`.
     #[serde(with = "text")]
     pub others: Version,
 }
@@ -40,7 +40,7 @@ mod text {
 }
 
 impl Versions {
-    /// All daemons at one version.
+    /// Returns the versions of a host whose daemons all run at `version`.
     pub fn all(version: Version) -> Self {
         Self { api_server: version, others: version }
     }
@@ -49,7 +49,7 @@ impl Versions {
         if daemon == API_SERVER { self.api_server } else { self.others }
     }
 
-    /// Returns a daemon's [`FLAG`] argument. At 1.36 there is none, because earlier releases refuse the flag.
+    /// Returns a daemon's [`EMULATION_FLAG`] argument. At 1.36 there is none, because earlier releases refuse it.
     pub fn argument(self, daemon: &str) -> Option<String> {
         let version = self.of(daemon);
         (DAEMONS.contains(&daemon) && version != Version::default()).then(|| format!("--{FLAG}={version}"))
@@ -75,7 +75,7 @@ pub fn named(text: &str) -> Result<Option<Version>, String> {
     minor.parse().or_else(|_: String| text.parse()).map(Some)
 }
 
-/// Returns the version that a daemon's arguments select, if they have a valid [`FLAG`].
+/// Returns the version that a daemon's arguments select, if they have a valid [`EMULATION_FLAG`].
 pub fn of_arguments<S: AsRef<str>>(arguments: &[S]) -> Option<Version> {
     daemon::emulation::parse(values(arguments, FLAG).last()?).ok()
 }

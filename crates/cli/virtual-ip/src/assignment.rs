@@ -1,4 +1,4 @@
-//! Adds, announces and removes the virtual IP as the [`Policy`] decides.
+//! Adds, announces and removes the virtual IP as the [`OwnershipPolicy`] decides.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ pub struct Assignment<'a> {
     ip: IpAddr,
     addresses: Addresses,
     netlink: rtnetlink::Handle,
-    /// `None` after a failure, because the interface may have been recreated.
+    /// The link is closed (`None`) after a failure and then reopened, because the interface may have been recreated.
     link: Option<Link>,
     /// The last failure of the link that was logged.
     link_error: String,

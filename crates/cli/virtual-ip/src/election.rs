@@ -11,7 +11,7 @@ use crate::node::{LOG, Node};
 use crate::policy::Ingress;
 
 const LEASE_DURATION: Duration = Duration::from_secs(6);
-/// Outlasts an election in the store.
+/// This is longer than a leader election in the store, so that one does not cost the node its Lease.
 const RENEW_DEADLINE: Duration = Duration::from_secs(5);
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 

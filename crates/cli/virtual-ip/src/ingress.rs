@@ -15,9 +15,9 @@ use crate::policy::Ingress;
 const PORT: u16 = 80;
 const PERIOD: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Equal results in a row before the address may move.
+/// The address may move only after this many equal probe results in a row.
 const THRESHOLD: u32 = 3;
-/// Addresses the server itself instead of a route.
+/// `OPTIONS *` is answered by the ingress controller itself, and is not routed to a backend.
 const REQUEST: &[u8] = b"OPTIONS * HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,22 +7,22 @@
 
 use std::time::Duration;
 
-/// The time between two calls of [`Policy::tick`]. Timers count ticks, so a process that was frozen probes before it acts.
+/// The interval of [`OwnershipPolicy::tick`]. Timers count ticks, so a process that was frozen probes before it acts.
 pub const TICK: Duration = Duration::from_millis(200);
 const SECOND: u32 = 5;
-/// Announcements can get lost, and a network manager can remove the address.
+/// The leader repeats its announcement, because it can get lost and a network manager can remove the address.
 const ANNOUNCE_PERIOD: u32 = 2 * SECOND;
 /// After this long without an announcement, there may be no leader, so nodes probe the link.
 const LEADER_SILENCE: u32 = 3 * SECOND;
 const PROBE_PERIOD: u32 = SECOND;
 const ISOLATION: u32 = 4 * SECOND;
-/// Longer than the Lease, so that the address moves only once while the API works.
+/// A standby waits longer than the Lease lasts, so that the address moves only once while the API works.
 const TAKEOVER: u32 = 8 * SECOND;
 /// Separates the standbys' takeovers, so that each hears the announcement of the one before.
 const STAGGER: u32 = 2 * SECOND;
 /// How long two nodes have the address before one announces it. A leader would have done so by then.
 const CONFLICT_ANNOUNCE: u32 = 3 * SECOND;
-/// How long before a node gives way to a host that ignores announcements.
+/// After a conflict this long, a node releases the address, because the other host ignores its announcements.
 const CONFLICT_YIELD: u32 = 6 * SECOND;
 
 /// The health of this node's ingress controller, compared with the others.
@@ -42,11 +42,11 @@ pub enum Ingress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Received {
     Nothing,
-    /// Any host.
+    /// Some other host has sent a frame.
     Neighbor,
-    /// A host that has the virtual IP.
+    /// A host that has the virtual IP has sent a frame.
     Holder,
-    /// A host that announces the virtual IP.
+    /// A host has announced the virtual IP.
     Announcement,
 }
 
@@ -107,7 +107,7 @@ impl Policy {
         let age = |ticks: u32, is_reset: bool| if is_reset { 0 } else { ticks.saturating_add(1) };
         self.since_announcement = age(self.since_announcement, input.received == Received::Announcement);
         self.since_holder = age(self.since_holder, input.received >= Received::Holder);
-        // A leader reaches a quorum, and a node without peers has nobody to be cut off from.
+        // A leader is not isolated, because it reaches a quorum. A node without peers cannot be isolated either.
         let is_connected = input.received >= Received::Neighbor || input.is_leader || input.peers == 0;
         self.since_neighbor = age(self.since_neighbor, is_connected);
         let (state, announce) = self.next(input);

@@ -27,7 +27,7 @@ impl Arrivals {
         }
     }
 
-    /// Waits until every watcher has the event.
+    /// Waits until every watcher has received the event.
     pub async fn complete(&self) {
         self.complete.notified().await;
     }

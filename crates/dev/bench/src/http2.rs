@@ -13,7 +13,7 @@ const FRAME_HEADER: usize = 9;
 /// The frame size that every server must accept, and HTTP/2's initial window.
 const MAX_FRAME_BYTES: usize = 16 << 10;
 const DEFAULT_WINDOW: i64 = 65_535;
-/// Wide enough that no server ever waits for the client.
+/// This flow-control window is so large that no server ever waits for the client.
 const STREAM_WINDOW: u32 = i32::MAX.unsigned_abs();
 /// The connection's window is replenished after this many bytes.
 const WINDOW_UPDATE_BYTES: u32 = 1 << 30;
@@ -53,7 +53,7 @@ pub struct Session {
 }
 
 struct Stream {
-    /// Received and not yet taken.
+    /// The received bytes that the caller has not read yet.
     buffer: BytesMut,
     ended: bool,
     /// The error code, if the server reset the stream.

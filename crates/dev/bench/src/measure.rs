@@ -19,7 +19,7 @@ pub struct CpuTime {
     pub stolen: f64,
 }
 
-/// What one round of one side measured.
+/// What was measured in one round against one server.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Round {
     pub per_second: f64,
@@ -82,7 +82,7 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     if sorted.len() % 2 == 1 { sorted[middle] } else { (sorted[middle - 1] + sorted[middle]) / 2.0 }
 }
 
-/// One side's result for a row: the medians of its rounds, its peak memory and its disk writes.
+/// One store's result for a benchmark: the medians of its rounds, its peak memory and its disk writes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Side {
     pub value: f64,
@@ -96,7 +96,7 @@ pub struct Side {
     pub disk_bytes_per_write: Option<f64>,
 }
 
-/// One side's measurements of a row, across all passes.
+/// One store's measurements in a benchmark, across all passes.
 #[derive(Debug, Default)]
 pub struct Measured {
     rounds: Vec<Round>,
@@ -132,7 +132,7 @@ impl Measured {
     }
 }
 
-/// How many times better ours is: above 1 in our favour, whatever the unit.
+/// Returns how many times better our result is than the peer's. Above 1 means that ours is better, whatever the unit.
 pub fn ratio(unit: Unit, ours: f64, peer: f64) -> f64 {
     match unit {
         Unit::PerSecond => ours / peer,

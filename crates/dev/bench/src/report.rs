@@ -77,7 +77,7 @@ impl Row {
         serde_json::to_string(&line).expect("numbers and names")
     }
 
-    /// The table's cells, one for each of [`HEAD`].
+    /// The table's cells, one for each of [`COLUMN_HEADERS`].
     pub fn cells(&self) -> Vec<String> {
         let (ours, peer) = (&self.ours, &self.peer);
         let two = |ours: String, peer: String| format!("{ours} / {peer}");

@@ -100,7 +100,7 @@ fn setup(bench: &Bench<'_>) -> Result<Setup> {
     })
 }
 
-/// Returns the order of the sides. Each goes first equally often, so that a machine that slows down affects both.
+/// Returns the order of the two stores. Each goes first equally often, so that a machine that slows down affects both.
 fn side_order(rounds: Range<usize>) -> impl Iterator<Item = usize> {
     rounds.flat_map(|round| if round % 2 == 0 { [0, 1] } else { [1, 0] })
 }
@@ -198,7 +198,7 @@ impl Bench<'_> {
         for side_index in side_order(rounds.clone()) {
             self.run_round(row, &mut sides, side_index).await?;
         }
-        // Repeat disturbed rounds, at most as many again. Both sides repeat, because more load leaves larger files.
+        // Run up to as many rounds again if CPU steal was high. Both stores do, because more load enlarges their files.
         for round in rounds.clone() {
             if sides.iter().all(|side| has_enough_rounds(&side.rounds, rounds.len())) {
                 break;
@@ -226,7 +226,7 @@ impl Bench<'_> {
     }
 }
 
-/// One side of a row: its cluster, the clients that load it, and what was measured.
+/// One of the two stores in a benchmark: its cluster, the clients that load it, and what was measured.
 struct RunningSide {
     name: &'static str,
     clients: Clients,

@@ -27,7 +27,7 @@ pub(crate) enum Source {
 }
 
 impl History {
-    /// Describes an operation for a violation's message.
+    /// Describes operation `n` for the message of a violation.
     pub(crate) fn name(&self, n: usize) -> String {
         let operation = &self.operations[n];
         let revision = operation.answered().map(|(revision, _)| format!(" -> @{revision}")).unwrap_or_default();

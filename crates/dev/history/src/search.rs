@@ -20,7 +20,6 @@ use crate::violation::{Kind, MAX_VIOLATIONS, Violation};
 /// The most revisions that are placed, including backtracked ones, before the search gives up.
 pub const MAX_STEPS: usize = 500_000;
 
-/// What the search found.
 pub(crate) enum Found {
     /// Every revision has a writer, and all checks pass.
     Explained,

@@ -89,7 +89,7 @@ impl State {
         leases
     }
 
-    /// A key of this lease, if it has any.
+    /// Returns one of the keys that are attached to this lease, if there are any.
     pub fn attached(&self, lease: i64) -> Option<&KeyValue> {
         self.kvs.values().find(|kv| kv.lease == lease)
     }

@@ -5,7 +5,7 @@ use std::fmt;
 /// The guarantee that was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// Two transactions claim one revision.
+    /// Two transactions report the same revision.
     DuplicateRevision,
     /// A write returned a revision that another client had already seen before the write was sent.
     RevisionBack,
@@ -62,7 +62,7 @@ impl fmt::Display for Violation {
 /// How many violations a report lists. One lost write can make every later read wrong.
 pub const MAX_VIOLATIONS: usize = 100;
 
-/// What a check found.
+/// The violations that a check of a history found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
     pub violations: Vec<Violation>,

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use crate::recorder::Recorder;
 use crate::wire::{start, watch_response};
 
-/// How a watch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// It delivered everything up to the last revision.

@@ -49,7 +49,7 @@ pub(crate) const SKIPPED_MESSAGES: &[&str] = &[
 pub(crate) const KEPT_WHEN_EMPTY: &[(&str, &str)] = &[
     // An absent list is defaulted, and an empty one is rejected.
     ("api.autoscaling.v2.HPAScalingRules", "policies"),
-    // Forbidden even when empty.
+    // Validation forbids these fields even when they are empty.
     ("apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps", "dependencies"),
 ];
 

@@ -86,7 +86,7 @@ fn tag(upstream: &Upstream, owner: &str, field: &proto::Field) -> String {
     let mut go_fields = upstream.go.structs.get(owner).into_iter().flatten();
     let json = go_fields.find(|go| go.number == Some(field.number)).map(|go| &go.json);
     let name = if let Some(Json::Named(name)) = json { name } else { &field.name };
-    // The reader needs the message only for embedded structs. The table also names it for the types of two modules.
+    // Only embedded structs need their message type in the table. It is also listed for the two Go modules below.
     let is_named = |message: &str| message.starts_with("api.") || message.starts_with("kube-aggregator.");
     match &field.message {
         Some(message) if json == Some(&Json::Inline) || is_named(message) => {
@@ -142,7 +142,7 @@ fn is_always_serialized(&Property { is_struct, schema, field, .. }: &Property) -
     let is_string = schema.json_type == "string";
     match (field.pointer, is_struct) {
         _ if field.omit_zero => false,
-        // Go writes null. For pointers to other types, the registry would write 0, false or {}.
+        // Go writes null for a nil pointer. The registry does so only for strings, and otherwise writes 0, false or {}.
         (true, _) => !field.omit_empty && is_string,
         // `omitempty` has no effect on a struct. Quantity and IntOrString get their zero values from defaulting.
         (false, true) => !is_string || schema.format == "date-time",

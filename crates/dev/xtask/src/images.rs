@@ -53,7 +53,7 @@ fn dir(path: &str, mode: u32) -> Entry {
     Entry::Dir { path: path.to_owned(), mode }
 }
 
-/// A root file system with every applet linked to busybox.
+/// Returns a root file system with every applet linked to busybox.
 fn userland(busybox: Vec<u8>, applets: &[String]) -> Vec<Entry> {
     let mut entries: BTreeMap<String, Entry> = BTreeMap::new();
     for (path, mode) in [

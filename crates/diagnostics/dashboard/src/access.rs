@@ -81,7 +81,7 @@ pub struct GuardedBody {
     revoked: Option<MaybeDone<BoxFuture<'static, ()>>>,
 }
 
-/// Applies the [`Access`] in the response's extensions, if there is one, to its body.
+/// Applies the [`StreamAccess`] in the response's extensions, if there is one, to its body.
 pub fn guard(mut response: Response) -> http::Response<GuardedBody> {
     let revoked = response.extensions_mut().remove::<Access>().map(|access| maybe_done(access.revoked().boxed()));
     response.map(|body| GuardedBody { body, revoked })

@@ -26,7 +26,7 @@ use crate::sessions::Session;
 use crate::upstream::{self, Upstream};
 
 const MAX_FORWARDS: usize = 32;
-/// Per forward. Further connections wait.
+/// Each port forward serves this many connections at once. Further connections wait.
 const MAX_CONNECTIONS: usize = 128;
 const MAX_REQUEST_BYTES: usize = 1 << 10;
 const ACCEPT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
@@ -94,7 +94,7 @@ impl Forwards {
         if access.is_allowed().await == Some(false) {
             return Err(Failure::new(StatusCode::FORBIDDEN, "you need the create permission on pods/portforward"));
         }
-        // A user may be allowed to forward ports, but not to read the pod.
+        // Only a 404 is an error here, because a user may be allowed to forward ports but not to read the pod.
         let pod = http::Request::get(access.path.uri.path().rsplit_once('/').unwrap_or_default().0);
         let pod = pod.body(bytes::Bytes::new()).map_err(|_| Failure::bad_request("invalid pod name"))?;
         let response = self.upstream.send(pod, None).await?;

@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use crate::access;
 use crate::routes::Dashboard;
 
-/// WebSockets have their own limit.
+/// This limits HTTP connections. Upgraded WebSockets have their own limit.
 const MAX_CONNECTIONS: usize = 512;
 /// Limits request headers, and the part of a response that waits for a slow browser.
 const MAX_BUFFER_BYTES: usize = 64 << 10;

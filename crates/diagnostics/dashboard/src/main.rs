@@ -26,7 +26,7 @@ fn main() -> ExitCode {
 fn run(flags: Flags) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build()?;
     let result = runtime.block_on(async { dashboard::run(flags, ASSETS, daemon::shutdown::token()?).await });
-    // An exec plugin may still be waiting for input.
+    // Do not wait for running tasks, because an exec credential plugin may still be waiting for input.
     runtime.shutdown_background();
     result
 }

@@ -10,7 +10,7 @@ use crate::response::{Failure, Result};
 
 pub struct OriginPolicy {
     pub has_tls: bool,
-    /// In lower case.
+    /// The host names of `--allowed-hosts`, in lower case.
     pub allowed_hosts: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ impl OriginPolicy {
         if !is_own && !self.allowed_hosts.iter().any(|allowed| allowed == host) {
             return Err(Failure::new(StatusCode::FORBIDDEN, format!("host {host:?} is not in --allowed-hosts")));
         }
-        // Without TLS here, other hosts are served through a reverse proxy, which must provide it.
+        // If we serve no TLS, hosts other than loopback reach us through a reverse proxy, which must use HTTPS.
         let scheme = if self.has_tls || !is_loopback(host) { "https" } else { "http" };
         let expected = format!("{scheme}://{authority}");
         // Browsers omit Origin on same-origin GET requests, but never on WebSockets.

@@ -64,7 +64,7 @@ impl Session {
 
 #[derive(Default)]
 pub struct Sessions {
-    /// Oldest first.
+    /// The open sessions, oldest first.
     open: Mutex<Vec<Arc<Session>>>,
     /// The unused link token and its expiry.
     link: Mutex<Option<(Hash, Instant)>>,

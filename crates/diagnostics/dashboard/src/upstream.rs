@@ -39,7 +39,7 @@ pub struct Upstream {
     local: Option<Local>,
 }
 
-/// The source of credentials in local mode.
+/// The kubeconfig that supplies the credentials in local mode.
 struct Local {
     /// Always names a context, so that `kubectl config use-context` does not redirect an open page.
     args: ConnectArgs,

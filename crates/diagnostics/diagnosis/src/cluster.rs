@@ -1,7 +1,7 @@
 //! Read access to a cluster's objects.
 //!
-//! A [`source::Source`] supplies objects as JSON, and [`object::Object`] reads their fields. In a scan, an
-//! [`inventory::Inventory`] lists each kind once.
+//! A [`source::ClusterSource`] supplies objects as JSON, and [`object::Object`] reads their fields. In a scan, an
+//! [`inventory::ScanInventory`] lists each kind once.
 
 pub mod health;
 pub mod inventory;

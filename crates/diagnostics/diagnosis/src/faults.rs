@@ -55,7 +55,7 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
     let inventory = Inventory::new(source, "", now).map_err(|reason| format!("failed to list pods: {reason}"))?;
     let mut cx = Investigation::new(&inventory, now, |_, _| {});
     cx.inventory = Some(&inventory);
-    // Only the annotation on the owner of a faulty object can need a custom kind.
+    // Custom kinds are needed only to read the silence annotation on the owner of a faulty object.
     cx.catalog = Catalog::new(source, true, BTreeSet::new());
     for (kind, check) in CHECKS {
         let Some(table) = cx.or_unchecked(kind.plural, inventory.table(kind, "")) else { continue };

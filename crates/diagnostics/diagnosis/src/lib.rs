@@ -1,7 +1,7 @@
 //! Finds the root cause of a broken Kubernetes object.
 //!
 //! [`explain`] starts at one object and follows owners, selectors and references. [`scan()`] does so for every object.
-//! This crate is pure: it reads through a [`Source`], and the time is an argument. A check is one file and a row in
+//! This crate is pure: it reads a [`ClusterSource`], and the time is an argument. A check is one file and a row in
 //! `checks/rules.rs`, or in `checks/containers/running.rs` if it examines a container's program. Every check observes
 //! three invariants:
 //!

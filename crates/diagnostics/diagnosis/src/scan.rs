@@ -136,7 +136,7 @@ fn examine_custom(cx: &mut Investigation<'_>, inventory: &Inventory<'_>, namespa
                 return examine(cx, inventory, kind.as_kind(), namespace.unwrap_or_default());
             }
             list.iter().filter_map(Entry::failing_object).filter(is_current).try_for_each(|object| {
-                // The controller retries a finished run, so the owner's status has the outcome, if there is one.
+                // Skip a failed run, such as a backup, if its owner has a status: that has the result after retries.
                 let owner = status::end_time(&object).and_then(|_| related::owner(cx, &object));
                 if owner.is_some_and(|owner| status::has_state(&owner)) { Ok(()) } else { follow(cx, &object) }
             })

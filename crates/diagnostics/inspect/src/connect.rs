@@ -104,7 +104,7 @@ fn merge_any(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
                 let file = file.display();
                 Error::Invalid(match error {
                     KubeconfigError::ReadConfig(error, _) => format!("cannot read kubeconfig {file}: {error}"),
-                    // The lines around the error may contain a token.
+                    // Leave out the quoted lines around the error, because they may contain a token.
                     KubeconfigError::Parse(error) => format!("invalid kubeconfig {file}: {}", error.without_snippet()),
                     other => format!("invalid kubeconfig {file}: {other}"),
                 })

@@ -145,7 +145,7 @@ impl Overrides {
 
     fn change_cluster(&self, cluster: &mut Cluster) -> Result<(), Error> {
         if let Some(server) = non_empty(self.server.as_ref()) {
-            // These describe the server of the kubeconfig.
+            // The TLS server name and the extensions describe the kubeconfig's server, so they are dropped with it.
             (cluster.server, cluster.tls_server_name, cluster.extensions) = (Some(server), None, None);
         }
         cluster.tls_server_name = non_empty(self.tls_server_name.as_ref()).or(cluster.tls_server_name.take());

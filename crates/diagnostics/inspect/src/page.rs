@@ -19,7 +19,6 @@ pub fn parse(item: &[u8]) -> Result<Value, String> {
     String::from_utf8_lossy(item).parse().map_err(|error| format!("invalid list response: {error}"))
 }
 
-/// Parses some fields of an item.
 pub fn select(item: &[u8], fields: skim::Fields) -> Result<Value, String> {
     let mut kept = Vec::new();
     skim::prune(&mut Skim::new(item), fields, &mut kept).map_err(|_| "invalid list response".to_owned())?;

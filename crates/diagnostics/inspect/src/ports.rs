@@ -6,7 +6,7 @@ use diagnosis::Connection::{self, Refused, Silent, TimedOut};
 
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 const LATER_WAIT: Duration = Duration::from_secs(1);
-/// Enough for a refusal, which comes from the kernel.
+/// This is long enough to see a refused connection, because the kernel refuses at once.
 const SHORT_WAIT: Duration = Duration::from_millis(200);
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 /// After this many timeouts, all waits are short.

@@ -22,7 +22,7 @@ use crate::transport::{Error, MAX_RESPONSE_BYTES, Transport, fetch, parse, too_l
 /// After this time, the remaining reads are reported as unchecked.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
-/// For logs, statistics and the history.
+/// The timeout for reading logs, kubelet statistics and the object history.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many timeouts, no more reads of that type are tried.
 const MAX_TIMEOUTS: usize = 2;
@@ -314,7 +314,7 @@ pub fn proxy_result(code: u16, message: &str, port: u16) -> Option<Connection> {
         return message.starts_with("the api server responded with").then_some(Connection::Http(code));
     };
     if failure.contains("connection refused") {
-        // An egress proxy can also refuse.
+        // The refusal counts only if it names the pod's port, because an egress proxy can also refuse a connection.
         return failure.contains(&format!(":{port}:")).then_some(Connection::Refused);
     }
     ["tls", "eof", "reset", "malformed", "proxy backend"]

@@ -63,7 +63,7 @@ fn with_flags(mut diagnosis: Diagnosis, flags: &[String]) -> Diagnosis {
 pub async fn scan(api: &dyn Transport, namespace: Option<&str>, flags: &[String]) -> Result<Diagnosis, Error> {
     let scope = namespace.map(valid_namespace).transpose()?.unwrap_or_default();
     let (_, now) = read(api, &(POD.path(scope, "") + "?limit=1")).await?;
-    // A mistyped namespace would look healthy.
+    // Check that the namespace exists, because a mistyped one would have no objects and look healthy.
     if namespace.is_some()
         && let Some(error) = missing_namespace(api, scope).await
     {

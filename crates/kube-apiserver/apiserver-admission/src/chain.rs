@@ -81,7 +81,7 @@ async fn mutating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, o: &mu
         o.changed = Changed::Anything;
     }
     plugins.run(ServiceAccount, service_account::admit(a, o.edit(additions))).await?;
-    // Before validation, whose errors would reveal other nodes' pods to a node.
+    // NodeRestriction runs before validation, whose errors would reveal other nodes' pods to a node.
     plugins.run(NodeRestriction, node_restriction::check(a, o.object)).await?;
     plugins.run(TaintNodesByCondition, taint_nodes::admit(a, o.edit(creates(&["nodes"])))).await?;
     plugins.run(AlwaysPullImages, always_pull_images::admit(a, o.edit(pods_with(AlwaysPullImages)))).await?;

@@ -13,7 +13,7 @@ use crate::aggregation::AGGREGATED_V2;
 use crate::aggregation::discovery_cache::Scope;
 use crate::{aggregation, etag};
 
-/// Upstream has removed this version, which clients from 1.26 to 1.29 request.
+/// Clients from 1.26 to 1.29 request this version of aggregated discovery, although upstream has removed it.
 const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 
 /// Serves `/api` if `legacy` is set, otherwise `/apis`. Uses aggregated discovery if the client accepts it.

@@ -14,7 +14,7 @@ pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> R
     tagged(request, &document.hash, hash, || Payload::Bytes(document.bytes.clone()))
 }
 
-/// Like [`document`], for a JSON payload whose hash is `current`.
+/// Like [`serve_document`], for a JSON payload whose hash is `current`.
 pub(crate) fn tagged(request: &Request, current: &str, hash: Option<&str>, payload: impl FnOnce() -> Payload) -> Reply {
     if hash.is_some_and(|hash| hash != current) {
         let current = format!("{}?hash={current}", request.uri.path());

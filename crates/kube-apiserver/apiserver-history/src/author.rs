@@ -1,4 +1,4 @@
-//! Attributes changes to users. The watch cache does not know them, so the server that made a write remembers its user.
+//! Attributes changes to users. Watch events name no user, so the server that made a write remembers who requested it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use apiserver_request::request::Request;
 use serde::{Deserialize, Serialize};
 
 const MAX_AUTHORS: usize = 30_000;
-/// Longer than a change stays in the buffer.
+/// How long a write's user is remembered. This is longer than a change can stay in the buffer.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(40);
 const MAX_NAME_BYTES: usize = 256;
 const API_SERVER: &str = "system:apiserver";

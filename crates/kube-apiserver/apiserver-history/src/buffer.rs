@@ -30,7 +30,7 @@ pub struct Change {
     /// The Unix time at which this server saw the change.
     pub time: i64,
     pub queued: Instant,
-    /// Known only if this server made the write.
+    /// The user who made the change. It is known only if this server handled the write.
     pub user: Option<Arc<str>>,
     /// False if only the user remains to be stored: for a creation, or after another server stored the change.
     pub stores_object: bool,
@@ -84,7 +84,7 @@ impl Buffer {
 
     /// Adds the users to the changes up to the revision `through`, and removes those that leave nothing to store.
     ///
-    /// A component's name alone is not stored, or all API servers would compete for the cursor all the time.
+    /// A change is dropped if only a system component's name is left to store, or all servers would keep writing.
     pub fn attribute(&mut self, authors: &RecentAuthors, cursor: Cursor, through: u64) {
         self.retain(|change| {
             let revision = change.event.revision;

@@ -35,7 +35,6 @@ pub fn omits_status(kind: &Kind) -> bool {
     kind.row.has(Sub::Status)
 }
 
-/// Removes everything from an object that is not tracked.
 pub fn strip(object: &mut Value, omits_status: bool) {
     if omits_status && let Some(members) = object.as_object_mut() {
         members.remove("status");
@@ -80,13 +79,13 @@ fn split(body: &[u8]) -> Option<(&[u8], &[u8])> {
     let body = &body[memchr::memchr_iter(b',', body).nth(2)?..];
     let (head, rest) = body.split_at(MANAGED_FIELDS.find(body)?);
     let tail = &rest[memchr::memchr(b']', rest)?..];
-    // A match after the UID would belong to an embedded object.
+    // `managedFields` sorts before `uid`, so a match after the UID would belong to an embedded object.
     (UID.find(head).is_none() && tail.starts_with(br#"],"name":""#)).then_some((head, tail))
 }
 
 /// Returns the offset of the comma before `status`, if that is the last member of the outermost object.
 pub fn status_offset(body: &[u8]) -> Option<usize> {
-    // In a CRD, many schemas named `status` come first.
+    // Also try the last match, because a CRD has many schema properties named `status` before its own status.
     let last = std::iter::once_with(|| memchr::memmem::rfind(body, STATUS.needle())).flatten();
     STATUS.find_iter(body).take(MAX_STATUS_CANDIDATES).chain(last).find(|offset| {
         let value = &body[offset + STATUS.needle().len() - 1..body.len() - 1];

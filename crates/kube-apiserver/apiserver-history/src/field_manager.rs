@@ -16,7 +16,7 @@ pub fn latest(object: &Value) -> Option<&Value> {
     entries(object).filter(|entry| entry["subresource"] != "status").max_by_key(|entry| entry["time"].as_str())
 }
 
-/// Returns the manager of the [`latest`] entry, unless another manager wrote in the same second.
+/// Returns the manager of the [`latest_entry`] entry, unless another manager wrote in the same second.
 ///
 /// Such entries are sorted by name, so their order does not show which write was last.
 pub fn last_writer(object: &Value) -> Option<&str> {
@@ -42,7 +42,7 @@ pub fn of_update<'a>(before: &Value, after: &'a Value) -> Option<&'a str> {
 fn owns_change(fields: &Value, before: &Value, after: &Value) -> bool {
     let Some(fields) = fields.as_object().filter(|_| !after.is_null() && before != after) else { return false };
     if fields.is_empty() {
-        // The owner of a map need not own its members.
+        // A manager that owns a map does not necessarily own the map's entries.
         return before.is_null() || !after.is_object();
     }
     fields.iter().any(|(path, children)| owns_change(children, select(before, path), select(after, path)))

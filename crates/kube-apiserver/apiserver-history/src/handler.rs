@@ -86,7 +86,7 @@ fn unaudited(body: Vec<u8>) -> Reply {
     Reply::stream(JSON, futures::stream::iter([Ok(body.into())]))
 }
 
-/// A cluster-scoped object has no path below a namespace, where a RoleBinding would authorize it.
+/// Refuses a namespaced path for a cluster-scoped object, because a RoleBinding would then grant access to it.
 fn has_route(kind: &Kind, info: &RequestInfo) -> bool {
     let has_scope = if kind.is("", "namespaces") {
         info.namespace == info.name

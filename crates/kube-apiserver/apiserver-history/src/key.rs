@@ -13,7 +13,7 @@ pub struct Stream<'a> {
     pub is_noisy: bool,
 }
 
-/// Identifies a segment. The order is the order of writing.
+/// Identifies a segment. IDs sort in the order in which the segments were written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentId {
     /// The revision of the cursor before the batch was written.
@@ -24,7 +24,7 @@ pub struct SegmentId {
     pub time: i64,
     /// The bytes that count against the size limit.
     pub size: usize,
-    /// A Bloom filter: the union of the [`name_bits`] of the objects.
+    /// A Bloom filter: the union of the [`name_bloom_bits`] of the objects.
     pub names: u128,
 }
 

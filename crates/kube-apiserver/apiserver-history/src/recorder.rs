@@ -24,7 +24,7 @@ use crate::writer::{Batch, Writer};
 
 /// How long a change waits for others to share its segment.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-/// The same for a server that did not write the last batch. Usually another server writes the change first.
+/// The batch delay of a server that did not write the last batch. Usually another server writes the change first.
 const STANDBY_DELAY: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A batch that the store rejects is dropped once it is this old, so that it cannot block later changes.
@@ -72,7 +72,7 @@ impl Recorder {
         Some(recorder)
     }
 
-    /// Remembers the user of a write that the current task has committed. See [`crate::attributed`].
+    /// Remembers the user of a write that the current task has committed. See [`crate::with_request_author`].
     pub fn record_commit(&self, kind: &Kind, revision: u64) {
         if content::is_tracked(kind) {
             let user = author::current(kind);
@@ -157,7 +157,7 @@ impl Recorder {
     /// the delay for the next batch. Changes stay buffered until they are committed, so this can be cancelled.
     async fn write(&self, listers: &dyn Listers, is_urgent: bool) -> Result<Duration, Error> {
         let mut writer = self.writer.lock().await;
-        // A watch event can arrive before its write returns. Reading the cursor gives that write time to report its user.
+        // A watch event can arrive before its write has reported its user. Reading the cursor leaves time for that.
         let through = listers.caches().revision();
         let (cursor, cursor_revision) = self.store.cursor().await?;
         let cursor = Cursor::parse(&cursor, cursor_revision);

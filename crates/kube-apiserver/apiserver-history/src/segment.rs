@@ -18,7 +18,7 @@ const MAX_DECODED_BYTES: usize = 8 << 20;
 /// skip the record, whereas they would reject a segment with a new role.
 const AUTHOR_PREFIX: &str = "/";
 
-/// The part of a change that a record holds.
+/// Says which part of a change a record holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     BeforeUpdate = 0,
@@ -93,7 +93,7 @@ pub fn decode<'a>(segment: &[u8], name: &'a str) -> Option<Vec<Record<'a>>> {
     Some(states.map(|Record { revision, time, role, body, .. }| Record { name, revision, time, role, body }).collect())
 }
 
-/// Decompresses a segment for [`records`].
+/// Decompresses a segment for [`parse_records`].
 pub fn inflate(segment: &[u8]) -> Option<Vec<u8>> {
     let mut plain = Vec::new();
     ZlibDecoder::new(segment.strip_prefix(HEADER)?).take(MAX_DECODED_BYTES as u64).read_to_end(&mut plain).ok()?;

@@ -55,7 +55,7 @@ impl Timeline<'_> {
         self.last.as_ref().filter(|last| last["uid"] == uid).map(|last| &last["object"])
     }
 
-    /// Adds a state whose cause may not have been recorded.
+    /// Adds a version for an object state that was seen, although the change that led to it may have no record.
     fn observe(&mut self, object: Value) {
         if self.previous(meta::uid(&object)).is_some() {
             return self.add("Unrecorded", object, Value::Null, Value::Null);

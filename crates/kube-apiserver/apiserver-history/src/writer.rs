@@ -48,7 +48,7 @@ pub struct Writer {
     /// Recently written bytes, decayed up to the Unix time `rate_time`.
     rate: FairShare,
     rate_time: i64,
-    /// The first batch that `rate` does not include.
+    /// The number of the first batch that has not been counted in `rate` yet.
     next_uncounted: u64,
 }
 
@@ -69,7 +69,7 @@ impl Writer {
         self.last_commit
     }
 
-    /// Forgets the stored segments if all have expired. Their leases delete them, and the next write lists what is left.
+    /// Forgets the stored segments if all have expired. Their leases delete them, and the next write relists.
     pub fn forget_expired(&mut self, now: i64) {
         self.index.take_if(|index| index.is_older_than(self.flags.cutoff(now)));
     }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 const METADATA: &[u8] = b"\"metadata\":{";
 const CANONICAL_START: &[u8] = b"{\"kind\":\"";
 
-/// Encodes for the store.
+/// Encodes an object in its stored form.
 pub fn encode(object: &Value) -> Vec<u8> {
     let empty = Map::new();
     let object = object.as_object().unwrap_or(&empty);
@@ -91,7 +91,7 @@ fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     serde_json::to_writer(out, value).expect("a JSON value with string keys always encodes into memory");
 }
 
-/// Where the members of `metadata` begin; `None` for bytes that another program wrote in another order.
+/// Returns the offset of the first member of `metadata`, or `None` if another program ordered the fields differently.
 fn splice_point(stored: &[u8]) -> Option<usize> {
     if !stored.starts_with(CANONICAL_START) {
         return None;
@@ -107,7 +107,6 @@ pub fn split_type(served: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(served.split_at(splice_point(served)? - METADATA.len() - 1))
 }
 
-/// Returns the position of `metadata` in a served object.
 pub fn metadata(served: &[u8]) -> Range<usize> {
     let brace = splice_point(served).expect("what is served is in the canonical order") - 1;
     let mut rest = serde_json::Deserializer::from_slice(&served[brace..]).into_iter::<serde::de::IgnoredAny>();
@@ -185,17 +184,17 @@ pub fn frame(kind: EventType, stored: &[u8], revision: u64) -> (Bytes, Bytes) {
     (frame, body)
 }
 
-/// A frame for bytes that already carry the right revision.
+/// Builds a watch frame from an encoded object that already has the right resourceVersion.
 pub fn reframe(kind: EventType, body: &[u8]) -> Bytes {
     Bytes::from([kind.head(), body, FRAME_TAIL].concat())
 }
 
-/// The object in a frame, without a copy.
+/// Returns the object in a watch frame, without copying it.
 pub fn unframe(kind: EventType, frame: &Bytes) -> Bytes {
     frame.slice(kind.head().len()..frame.len() - FRAME_TAIL.len())
 }
 
-/// The same served object under another resourceVersion.
+/// Returns a copy of a served object with another resourceVersion.
 pub fn at_revision(served: &[u8], revision: u64) -> Bytes {
     let Some(at) = splice_point(served) else { return Bytes::copy_from_slice(served) };
     let head = b"\"resourceVersion\":\"";
@@ -252,7 +251,6 @@ pub fn is_within_depth(value: &Value, levels: usize) -> bool {
     }
 }
 
-/// Returns whether an object that a client sent specifies a resourceVersion.
 pub fn has_version(object: &Value) -> bool {
     !matches!(meta::resource_version(object), "" | "0")
 }

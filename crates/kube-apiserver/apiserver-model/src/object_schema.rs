@@ -32,7 +32,6 @@ impl<'a> ObjectSchema<'a> {
         Gvk::new(&self.row.group, &self.row.version, &self.row.kind)
     }
 
-    /// Returns the schema by which field ownership is tracked.
     pub fn node(self) -> Option<&'a Node> {
         match self.model {
             Model::Typed(node) => Some(node),
@@ -41,7 +40,7 @@ impl<'a> ObjectSchema<'a> {
         }
     }
 
-    /// Like [`Self::node`], but only for kinds that support strategic merge patches.
+    /// Returns the kind's schema, if the kind supports strategic merge patches.
     pub fn typed(self) -> Option<&'a Node> {
         match self.model {
             Model::Typed(node) => Some(node),

@@ -51,7 +51,7 @@ pub fn apply_patch(object: &mut Value, operations: &[PatchOperation]) -> Result<
         let steps = operation.path().count();
         let (taken, given) = match &operation {
             PatchOperation::Copy(copy) => (object.pointer(copy.from.as_str()), None),
-            // Measuring a moved value costs as much as copying it.
+            // A value that moves deeper must be traversed to check its depth, so it counts against the copy limit.
             PatchOperation::Move(moved) if steps > moved.from.count() => (object.pointer(moved.from.as_str()), None),
             PatchOperation::Add(AddOperation { value, .. })
             | PatchOperation::Replace(ReplaceOperation { value, .. }) => (None, Some(value)),

@@ -38,7 +38,6 @@ pub struct Callers {
     unauthenticated_callers: VecDeque<Weak<Caller>>,
 }
 
-/// One connection.
 pub struct Caller {
     pub address: IpAddr,
     has_request: AtomicBool,
@@ -56,7 +55,7 @@ impl Callers {
         }
     }
 
-    /// Admits a connection. Drop the permit when the caller is [dismissed](Caller::dismissed). Returns `None` if the
+    /// Admits a connection. Drop the permit after [`ClientConnection::wait_for_close`]. Returns `None` if the
     /// limit is reached and all connections have authenticated.
     pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
         let if_unauthenticated = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_authenticated());

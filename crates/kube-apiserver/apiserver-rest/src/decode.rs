@@ -14,7 +14,7 @@ use schema::{DecodeError, FieldValidation, Gvk, Schemas};
 use serde_json::Value;
 use skim::Skim;
 
-/// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
+/// Reads and decodes the request body, and checks its kind. Fills in a missing `apiVersion` or `kind`.
 pub async fn object(
     request: &Request,
     schema: ObjectSchema<'_>,
@@ -90,7 +90,7 @@ fn from_protobuf(schema: ObjectSchema<'_>, bytes: &[u8]) -> Result<Value, ApiErr
     Ok(object)
 }
 
-/// The options in the body of a delete, as JSON.
+/// Returns the DeleteOptions in the request body, as JSON.
 pub(crate) async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
     let bytes = request.read_body().await?;
     if bytes.is_empty() {
@@ -147,7 +147,7 @@ fn from_json(
     let (mut object, warnings) =
         schema.decode_json(bytes, validation).map_err(|error| to_api_error(schema.row, bytes, error))?;
     warnings.into_iter().for_each(|w| request.warn(w));
-    // Decoding drops empty lists, but this one clears the field managers. Upstream drops it from custom resources too.
+    // Restore `managedFields: []`, which clears the managers. As in upstream, it stays dropped for custom resources.
     let is_update = request.info.verb == "update" && request.info.subresource.is_empty();
     if is_update
         && schema.typed().is_some()

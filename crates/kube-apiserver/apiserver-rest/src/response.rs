@@ -1,4 +1,4 @@
-//! Objects in the shape that the client asked for: as they are, as a Table, or as metadata alone.
+//! Builds responses in the form that the client requested: whole objects, a Table, or metadata only.
 
 use api::table::{Column, Resource, Verbs};
 use api::{ApiError, meta};
@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 
 use crate::call::Call;
 
-/// Responds with one encoded object.
 pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, ApiError> {
     let request = call.request;
     if request.accept.shape == Shape::Object {
@@ -36,7 +35,7 @@ pub fn message(call: &Call<'_>, code: StatusCode, message: &[u8]) -> Reply {
     Reply::new(code, protobuf::MEDIA_TYPE, Payload::Bytes(wrapped.into()))
 }
 
-/// One object as a Table of one row, or its metadata.
+/// Converts one object to a one-row Table or to its metadata, as the request specifies.
 pub(crate) fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, ApiError> {
     Ok(match request.accept.shape {
         Shape::Object => value,

@@ -105,7 +105,7 @@ pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     switch(request, reply, protocols(&request.headers).first().copied(), framing)
 }
 
-/// Like [`watch`], for a log.
+/// Like [`upgrade_watch`], for a log.
 pub fn log(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     if !is_upgrade_request(&request.headers) {
         return Ok(reply);

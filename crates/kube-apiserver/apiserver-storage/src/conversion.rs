@@ -35,7 +35,6 @@ pub async fn all_served(
     Ok(objects)
 }
 
-/// Converts an object to its storage version.
 pub async fn to_storage(api: &dyn WebhookTransport, kind: &Kind, object: Value) -> Result<Value, ApiError> {
     match &kind.converter {
         Some(_) => served(api, kind.storage_kind(), object).await,

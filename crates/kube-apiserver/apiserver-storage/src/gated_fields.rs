@@ -6,7 +6,7 @@ use api::table::Resource;
 use features::Features;
 use serde_json::Value;
 
-/// These lists have the fields that `features::fields` does not: those of 1.36 whose gates cannot be switched on.
+/// These lists hold the 1.36 fields whose gates cannot be switched on. `features::fields` lists all other gated fields.
 const POD_SPEC: &[&str] = &["spec/containers/*/lifecycle/stopSignal", "spec/initContainers/*/lifecycle/stopSignal"];
 const POD_GROUP: &[&str] = &[
     "spec/disruptionMode",

@@ -73,7 +73,6 @@ impl Current {
     }
 }
 
-/// The result of a compare-and-swap.
 pub enum Swapped {
     Done(Bytes),
     /// A conflict, with the current object, or `None` if it was deleted.
@@ -133,7 +132,6 @@ impl<'a> Objects<'a> {
         if dry_run { self.live(kind, namespace, name).await } else { self.current(kind, namespace, name).await }
     }
 
-    /// Reads an object from the store.
     pub async fn live(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
         let stored = Box::pin(self.resource.get(&self.key(namespace, name))).await?;
         Current::from_stored(self.converters, kind, stored).await
@@ -399,7 +397,7 @@ pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str
     Objects::of(api, kind).current(kind, namespace, name).await
 }
 
-/// See [`Objects::live`].
+/// See [`Objects::read_from_store`].
 pub async fn live(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
     Objects::of(api, kind).live(kind, namespace, name).await
 }

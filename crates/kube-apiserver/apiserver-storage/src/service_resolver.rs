@@ -28,7 +28,7 @@ pub fn ready(api: &dyn Listers, namespace: &str, name: &str, port: &str) -> Resu
     if found.is_empty() { Err(unavailable()) } else { Ok(found) }
 }
 
-/// The EndpointSlices of a service.
+/// Returns the EndpointSlices of a Service.
 pub fn slices(api: &dyn Listers, namespace: &str, name: &str) -> Vec<Value> {
     let all = api.cached("endpointslices").in_namespace(namespace);
     let of_service = all.iter().filter(|slice| slice.label("kubernetes.io/service-name") == Some(name));

@@ -219,7 +219,7 @@ pub struct Config {
     pub store: store::Config,
     pub bind: SocketAddr,
     pub advertise: IpAddr,
-    /// Host and port, as in a URL.
+    /// The server's external host and port, as they appear in a URL.
     pub external: String,
     pub max_streams: u32,
     pub front_proxies: Option<request_header::Rules>,

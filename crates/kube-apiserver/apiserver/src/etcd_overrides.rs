@@ -18,7 +18,7 @@ pub struct Flags {
     pub etcd_servers_overrides: Vec<String>,
 }
 
-/// Keeps the text, because the scheme of a server can depend on `--etcd-cafile`.
+/// Validates the flag but returns it unparsed, because the URL scheme of a server can depend on `--etcd-cafile`.
 fn checked(text: &str) -> Result<String, String> {
     parse(text, "http").map(|_| text.to_owned())
 }
@@ -29,7 +29,7 @@ pub struct EtcdOverrides {
     servers: Overrides,
     /// The main store's configuration lacks these files if it uses no TLS itself.
     ca: Option<PathBuf>,
-    /// Certificate and key.
+    /// The client certificate and its key.
     identity: Option<(PathBuf, PathBuf)>,
 }
 
@@ -41,7 +41,7 @@ impl EtcdOverrides {
     }
 }
 
-/// An invalid entry for Events is only a warning, as the manual states. Its servers of the form `host:port` get `scheme`.
+/// An invalid entry for Events only logs a warning, as documented. Events servers given as `host:port` get `scheme`.
 fn parse(text: &str, scheme: &str) -> Result<Overrides, String> {
     let url = |server: &str| match server.rsplit_once(':') {
         Some((host, port)) if !host.contains('/') && port.parse::<u16>().is_ok() => format!("{scheme}://{server}"),
@@ -128,7 +128,7 @@ impl SeparateStores {
         &self.all
     }
 
-    /// Adds upstream's checks for the Lease store. A store that holds only Events fails no check, so that load balancers
+    /// Adds upstream's checks for the Lease store. A store that holds only Events fails no check, so load balancers
     /// keep using the server.
     pub fn register(&self, health: &Health) {
         if let Some((index, store)) = self.leases.zip(self.leases()) {
@@ -152,7 +152,7 @@ impl SeparateStores {
     }
 }
 
-/// Lists with a common member name the same cluster.
+/// Returns whether two server lists have a server in common, and therefore refer to the same etcd cluster.
 fn overlap(some: &[String], others: &[String]) -> bool {
     some.iter().any(|server| others.contains(server))
 }

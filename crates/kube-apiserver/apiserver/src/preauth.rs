@@ -30,7 +30,7 @@ const QUEUES: usize = 64;
 const UNTHROTTLED_BYTES: usize = 32 << 10;
 /// How long a pre-auth thread runs before it yields the CPU.
 const TIME_SLICE: Duration = Duration::from_micros(150);
-/// If a yield takes this long, the other thread is doing more than one request, so the machine counts as busy.
+/// A yield that takes this long means that other threads had more than one request to run, so the machine is busy.
 const BUSY_THRESHOLD: Duration = Duration::from_millis(2);
 
 thread_local! {
@@ -114,7 +114,7 @@ impl Drop for PreAuth {
     }
 }
 
-/// Holds a request until [`PreAuth::receive`] has moved its connection to the main runtime, which polls it again.
+/// Holds a request until [`PreAuth`] has moved its connection to the main runtime, which polls it again.
 pub async fn wait_for_main_runtime() {
     std::future::poll_fn(|_| if IS_PREAUTH.get() { Poll::Pending } else { Poll::Ready(()) }).await;
 }

@@ -47,7 +47,6 @@ fn issued_at(facts: &pki::Facts) -> Option<Timestamp> {
     facts.not_before.checked_add(MAX_BACKDATE.min(validity / 11)).ok()
 }
 
-/// The parsed ConfigMap.
 #[derive(Default)]
 struct List {
     revision: Option<u64>,

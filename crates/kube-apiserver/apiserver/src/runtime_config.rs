@@ -1,4 +1,4 @@
-//! `--runtime-config`, which enables the optional API versions and disables the workload APIs. Others may only be set to
+//! `--runtime-config`, which enables optional API versions and disables workload APIs. Others may only be set to
 //! their defaults.
 
 use std::collections::BTreeSet;

@@ -61,7 +61,6 @@ pub struct Server {
     started: Arc<Checks>,
 }
 
-/// The state that the health checks report.
 #[derive(Default)]
 struct Checks {
     store: Mutex<Option<String>>,
@@ -120,7 +119,7 @@ impl Server {
             .context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.flags.service_node_port_range);
         if config.endpoint_reconciler != control_plane::EndpointReconciler::Lease {
-            // Without leases the servers cannot be counted, so node ports are always allocated under the lock.
+            // Without endpoint leases the servers cannot be counted, so node ports are always allocated under the lock.
             services.set_server_count(usize::MAX);
         }
         let metrics = Metrics::register(health.metrics());

@@ -44,7 +44,7 @@ pub fn envelope(bytes: &[u8]) -> Result<Unknown<'_>, Error> {
     Ok(unknown)
 }
 
-/// The object in `raw`, of the kind that `node` models, without `apiVersion` and `kind`.
+/// Decodes the message `raw` with the schema `node`. The result has no `apiVersion` and `kind`.
 pub fn decode(raw: &[u8], node: &Node) -> Result<Map<String, Value>, Error> {
     match value(node, Wire::Bytes(raw), 0)? {
         Some(Value::Object(object)) => Ok(object),
@@ -143,7 +143,7 @@ fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, d
     Ok(())
 }
 
-/// A value in a list or map.
+/// Decodes one value of a list or map.
 fn element(of: &Node, wire: Wire<'_>, depth: usize) -> Result<Value, Error> {
     Ok(value(of, wire, depth + 1)?.unwrap_or(Value::Null))
 }
@@ -218,7 +218,7 @@ fn alternative(union: &Union, bytes: &[u8], depth: usize) -> Result<Option<Value
     Ok(if item.is_some() && !others.is_empty() { Some(others.into()) } else { others.pop() })
 }
 
-/// RawExtension and its like: JSON in field 1.
+/// Decodes a RawExtension or a similar type, which holds JSON in field 1.
 fn raw_json(bytes: &[u8]) -> Result<Option<Value>, Error> {
     for field in Fields(bytes) {
         if let (1, wire) = field? {

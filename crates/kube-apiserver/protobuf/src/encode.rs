@@ -31,7 +31,7 @@ pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, Error> {
     Ok(out.0)
 }
 
-/// The members of an object, each written as its field.
+/// Writes each member of a JSON object as its protobuf field.
 fn members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writer) -> Result<(), Error> {
     let (mut embedded, mut next) = (Embedded::default(), 0);
     json.members(|json, name| {
@@ -87,7 +87,7 @@ fn nest(path: &[u32], message: &[u8], out: &mut Writer) {
     }
 }
 
-/// One value in one field.
+/// The protobuf field into which one JSON value is encoded.
 #[derive(Clone, Copy)]
 struct Field<'a> {
     number: u32,
@@ -123,7 +123,7 @@ impl Field<'_> {
         let mut all = |number: u32, out: &mut Writer| {
             json.items(|json| Field { number, node: of, is_item: true, ..self }.write(json, out))
         };
-        // A list in a map or a list is wrapped.
+        // A list inside a map or another list is wrapped in a message, as its field 1.
         if self.is_item { out.message(self.number, |out| all(1, out)) } else { all(self.number, out) }
     }
 

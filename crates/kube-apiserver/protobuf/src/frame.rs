@@ -20,7 +20,7 @@ pub fn wrap(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     out
 }
 
-/// One frame of a watch: its length, and the event with the object in its envelope.
+/// Encodes one watch frame: a length prefix, then the event with the object in its envelope.
 pub fn watch_frame(event_type: &str, object: &[u8]) -> Vec<u8> {
     let mut raw = Writer::default();
     raw.bytes(1, object);

@@ -105,7 +105,7 @@ fn layouts() -> &'static HashMap<&'static str, Layout> {
     })
 }
 
-/// `api.core.v1.pod` for `io.k8s.api.core.v1.Pod`.
+/// Converts a definition name such as `io.k8s.api.core.v1.Pod` to its message name, `api.core.v1.pod`.
 fn message(definition: &str) -> String {
     definition.trim_start_matches("io.k8s.").to_lowercase()
 }

@@ -1,6 +1,6 @@
 //! Encodes a Pod from the table of tags alone, for the kubelet, which would otherwise link the schemas of all kinds.
 //!
-//! JSON tells most types. [`Type::of`] names the rest, and a test checks it against the schema of every field.
+//! Most field types are inferred from the JSON. [`Type::of`] lists the rest, and a test checks it against the schemas.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value};

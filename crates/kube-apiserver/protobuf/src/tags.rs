@@ -30,7 +30,7 @@ fn field(text: &'static str) -> Option<(u32, Tag)> {
     Some((number.parse().ok()?, Tag { name, message }))
 }
 
-/// The fields of a message, which is named as its definition without `io.k8s.`, in lower case.
+/// Returns the fields of a message. Its name is the OpenAPI definition name in lower case, without `io.k8s.`.
 pub fn of(message: &str) -> &'static [(u32, Tag)] {
     // The served beta versions use the field numbers of v1.
     if let Some((group, name)) = message.split_once(".v1beta2.").or_else(|| message.split_once(".v1beta1.")) {

@@ -5,7 +5,7 @@ use schema::{Node, Scalar, Schemas, Shape};
 
 const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
 
-/// The number and the type of each alternative.
+/// The protobuf field number and the type of each alternative.
 pub struct Union {
     pub schema: (u32, Node),
     pub other: (u32, Node),

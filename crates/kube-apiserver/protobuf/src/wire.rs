@@ -136,7 +136,7 @@ impl Writer {
         self.0.extend_from_slice(bytes);
     }
 
-    /// A message in a field, written in place.
+    /// Writes a nested message as a field, directly into this buffer.
     pub fn message<T>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> T) -> T {
         self.length(number, 0);
         let begin = self.0.len();

@@ -81,7 +81,7 @@ impl From<Amounts> for ResourceList {
     }
 }
 
-/// `cpu=1,memory=1Gi`
+/// Formats the amounts like `cpu=1,memory=1Gi`.
 impl fmt::Display for Amounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<String> = self.iter().map(|(name, amount)| format!("{name}={amount}")).collect();

@@ -43,7 +43,7 @@ impl Gated {
     }
 }
 
-// A method that is not forwarded would silently lose the kind's rules.
+// Forward every method. The trait's default implementation would silently skip the kind's rules.
 #[deny(clippy::missing_trait_methods)]
 impl Erased for Gated {
     fn fill_defaults(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {

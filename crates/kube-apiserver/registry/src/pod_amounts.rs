@@ -10,7 +10,7 @@ use crate::amounts::Amounts;
 pub enum Count {
     /// The resources in the spec.
     Asked,
-    /// Those, plus the pod's overhead and the resources that containers still hold during a resize.
+    /// The resources in the spec, plus the pod's overhead and the resources that containers still hold during a resize.
     Held,
 }
 
@@ -51,7 +51,7 @@ fn pod_level_amounts(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
     let mut pod_level = of_requirements(spec.resources.as_ref());
     let reported = pod.and_then(|pod| Some((pod, pod.status.as_ref()?.resources.as_ref()?)));
     if let Some((pod, reported)) = reported.filter(|_| spec.resources.is_some()) {
-        // The status also has totals of resources that only containers set. Those follow the containers.
+        // The status also has totals for resources that only containers set. Skip those: the containers' values apply.
         let reported = PodAmounts {
             requests: Amounts::of(reported.requests.as_ref()).filter(|name, _| pod_level.requests.get(name).is_some()),
             limits: Amounts::of(reported.limits.as_ref()).filter(|name, _| pod_level.limits.get(name).is_some()),

@@ -1,8 +1,8 @@
 //! The contract between a kind and the API server's generic store.
 //!
 //! Order on create: decode → `default` → admission → `prepare_create` → `validate_create` → write.
-//! Order on update: decode → `default` → admission → `prepare_update(old)` → `validate_update(old)` → write, for the main
-//! resource and, with `status: true`, for the status subresource (which keeps the old spec).
+//! Order on update: decode → `default` → admission → `prepare_update(old)` → `validate_update(old)` → write, for the
+//! main resource and, with `status: true`, for the status subresource (which keeps the old spec).
 
 mod changes;
 mod draft;
@@ -38,7 +38,6 @@ pub struct Context {
 pub trait Strategy: Send + Sync + 'static {
     type Object: Metadata<Ty = ObjectMeta> + DeserializeOwned + Serialize + Clone + Send + Sync;
 
-    /// Whether the kind has floating-point fields.
     const FRACTIONS: bool = false;
 
     /// Whether the spec and the rest of the object are defaulted independently of each other. In a status write,
@@ -49,7 +48,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// Whether `prepare_update` of the main resource neither reads nor changes a spec, so that none is decoded for it.
     const PREPARES_WITHOUT_SPEC: bool = false;
 
-    /// Whether `validate_update` of the status reads the old spec. Only [`Self::INDEPENDENT_STATUS`] kinds may turn this off.
+    /// Whether status validation reads the old spec. Turning this off requires [`Self::STATUS_INDEPENDENT_OF_SPEC`].
     const STATUS_NEEDS_SPEC: bool = true;
 
     /// Whether `prepare_create` or `prepare_update` can change a defaulted object. Turning this off saves an encoding.
@@ -84,7 +83,7 @@ pub trait Strategy: Send + Sync + 'static {
 
     /// Returns true if preparation would not change this defaulted object, which is then not encoded again.
     ///
-    /// `old` is `None` for a create. A status write of a [`Self::INDEPENDENT_STATUS`] kind must ignore both specs.
+    /// `old` is `None` for a create. With [`Self::STATUS_INDEPENDENT_OF_SPEC`], a status write must ignore both specs.
     fn is_prepared(&self, _new: &Self::Object, _old: Option<&Self::Object>, _ctx: &Context) -> bool {
         false
     }
@@ -136,13 +135,12 @@ pub struct Flags {
     pub independent_status: bool,
 }
 
-/// The validation errors of an object, and the warnings for the client.
 pub type Checked = (ErrorList, Vec<String>);
 
 /// A [`Strategy`] over JSON values. A value that does not fit the kind's type is an error with serde's message, which
 /// the server turns into a 400.
 ///
-/// The steps of one write share their typed objects through a [`Decoded`], which a [`Draft`] keeps up to date. A step
+/// The steps of one write share typed objects through [`DecodedObjects`], which a [`Draft`] keeps up to date. A step
 /// that runs on its own takes an empty one.
 pub trait Erased: Send + Sync {
     fn flags(&self) -> Flags;
@@ -230,7 +228,6 @@ pub fn may_exceed_size(json: &[u8]) -> bool {
     json.len() > MAX_PARTS && json.iter().filter(|byte| **byte == b'{').nth(MAX_PARTS).is_some()
 }
 
-/// Counts the JSON objects in a value.
 fn parts(value: &Value) -> usize {
     match value {
         Value::Object(members) => 1 + members.values().map(parts).sum::<usize>(),

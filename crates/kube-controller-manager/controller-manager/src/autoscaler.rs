@@ -57,7 +57,7 @@ pub struct HpaState {
     selector: Selector,
 }
 
-/// Queues an HPA unless only its status changed. The metrics would be the same, and the scale-up would be repeated.
+/// Ignores status changes: a sync right after one would see the same metrics, and repeat the scale-up.
 pub fn watch(informers: &mut Informers, work: &WorkQueue) {
     let work = work.clone();
     informers.autoscalers.on_change(move |change| {

@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use crate::expectations::Written;
 use crate::request;
 
-/// Longer than the API server's default `--request-timeout`, all of which webhooks can use.
+/// Longer than the API server's default `--request-timeout`, because webhooks can use all of that time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// The maximum number of concurrent requests per plan.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
@@ -395,7 +395,7 @@ impl Executor {
             delete: op.is_delete(),
         })?;
         if self.tenure.has_lapsed() {
-            // End the term, because this plan would not be retried if a late Lease renewal succeeded.
+            // Give up leadership. If a late Lease renewal kept it, this aborted plan would never be retried.
             self.term.cancel();
             return Err(Error::NotLeader);
         }
@@ -463,7 +463,7 @@ fn classify_rejection(op: &Op, what: String, status: &kube::core::Status) -> Res
     let gone = request::is_gone(status) && !op.is_create();
     let exists = status.code == 409 && status.reason == "AlreadyExists";
     match status.code {
-        // A missing object needs no deletion or update. Neither does one that fails the precondition of its deletion.
+        // A missing object needs no deletion or update. A failed precondition of a deletion is not an error either.
         _ if gone => Ok(None),
         409 if op.is_delete() => Ok(None),
         code if code == 409 || client::is_replaced(status) => Err(Error::Conflict { what, exists }),

@@ -26,7 +26,6 @@ pub struct CachedVersion {
     pub deleting: bool,
 }
 
-/// One write the API server has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
     pub kind: Kind,
@@ -60,7 +59,6 @@ impl Expectations {
         }
     }
 
-    /// Returns the kind of the first write that is not visible yet.
     pub fn awaited(&self, key: &Key) -> Option<Kind> {
         Some(self.pending.lock().get(key)?.1.first()?.kind.clone())
     }

@@ -189,7 +189,7 @@ impl Collector {
 
     fn handle_event(&self, kind: &Kind, event: watcher::Event<OwnerMetadata>, seen: &mut KnownUids) -> bool {
         if matches!(&*kind.kind, "CustomResourceDefinition" | "APIService") {
-            // Changes of these, including their conditions, can add or remove resources.
+            // A change of a CRD or an APIService, even of its conditions, can add or remove resources.
             self.rediscover.notify_one();
         }
         match event {

@@ -62,7 +62,7 @@ const POD_FIELDS: Fields = {
     use Fields::{All, Except, None, Only};
     const CONTAINER: Fields = Only(&[("name", All), ("ports", All), ("resources", All), ("restartPolicy", All)]);
     const VOLUME: Fields = Except(&[("configMap", None), ("projected", None), ("secret", None)]);
-    // Container IDs are random, so they would be much of a compressed pod.
+    // Container IDs are random and do not compress, so they would take much of a cached pod's memory.
     const STATUS: Fields =
         Except(&[("containerID", None), ("image", None), ("imageID", None), ("user", None), ("volumeMounts", None)]);
     Except(&[
@@ -165,7 +165,7 @@ impl<K: Object> Cache<K> {
         }
     }
 
-    /// Waits until the server answers a list, and catches up if that took at most `tolerance`.
+    /// Sends a list request and, if the server answers within `tolerance`, brings the cache up to date.
     ///
     /// Catching up stops the watch until a list succeeds, so on an overloaded server it would freeze the cache.
     pub async fn catch_up_if_responsive(&self, tolerance: Duration) {
@@ -263,7 +263,7 @@ impl<K: Object> StartInformer for Source<K> {
         cache.inner.source.get_or_init(|| (api(client), token.clone()));
         let handler_cache = cache.clone();
         let dispatch = move |change: &Change<K>| {
-            // Handlers read the cache, whose informer is set only just after it has started.
+            // Handlers read the cache, so wait for its informer, which is stored only after it has started.
             handler_cache.inner.informer.wait();
             handler_cache.inner.newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
             handlers.iter().for_each(|handler| handler(change));

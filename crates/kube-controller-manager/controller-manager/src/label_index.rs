@@ -14,11 +14,11 @@ use crate::informers::{Cache, Informers};
 #[derive(Clone)]
 pub struct LabelIndex {
     all_pods: Cache<Pod>,
-    /// By each of their labels.
+    /// Pods, indexed by each of their labels.
     pods: Index<Pod>,
-    /// By the first label of their selector.
+    /// Services, indexed by the first label of their selector.
     services: Index<Service>,
-    /// By `pod-template-hash` or else their first `matchLabels` entry. Without any, by namespace.
+    /// ReplicaSets, indexed by `pod-template-hash`, or else their first `matchLabels` entry, or else their namespace.
     replica_sets: Index<ReplicaSet>,
 }
 

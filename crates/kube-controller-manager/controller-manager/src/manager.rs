@@ -316,7 +316,7 @@ impl Drop for Standby<'_> {
     }
 }
 
-/// Ends the term of a standby whose queues have grown beyond [`MAX_EXTRA_KEYS`]. Returns soon after its workers start.
+/// Ends the term of a standby whose queues have grown beyond [`MAX_STANDBY_QUEUE_GROWTH`]. Returns once workers run.
 async fn limit_standby_queues(queues: Metrics, term: CancellationToken) {
     let mut first = None;
     loop {

@@ -42,7 +42,6 @@ pub struct Namespaces {
     pub gc_reports_deletions: bool,
 }
 
-/// The parts of a list response that are needed here.
 #[derive(Deserialize)]
 struct MetadataList {
     items: Option<Vec<Item>>,

@@ -100,7 +100,6 @@ pub fn is_gone(status: &client::kube::core::Status) -> bool {
     status.code == 404 && status.details.as_ref().is_some_and(|details| !details.name.is_empty())
 }
 
-/// Returns the API for all objects of a kind, across namespaces.
 pub fn metadata<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &Kind) -> Api<K> {
     let resource = ApiResource {
         group: kind.group.to_string(),

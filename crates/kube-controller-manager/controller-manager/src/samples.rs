@@ -18,7 +18,7 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use crate::informers::{Object, Source};
 
 /// Limits on label values. In each metric, at most one label has values that users control. Values beyond these limits
-/// become [`OVERFLOW`], so that totals, and sums by the other labels, stay correct.
+/// become [`OVERFLOW_LABEL_VALUE`], so that totals, and sums by the other labels, stay correct.
 const MAX_LABEL_VALUES: usize = 1000;
 const MAX_LABEL_BYTES: usize = 256;
 const OVERFLOW: &str = "_overflow";

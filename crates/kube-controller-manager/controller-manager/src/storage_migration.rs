@@ -45,7 +45,6 @@ pub struct Migrator {
     positions: Mutex<HashMap<Key, Position>>,
 }
 
-/// How far one migration has listed.
 #[derive(Clone, Default)]
 struct Position {
     uid: String,
@@ -110,13 +109,12 @@ impl Migrator {
         outcome
     }
 
-    /// Reads the migrations and the CRD of a resource.
     async fn observe(&self, resource: &str) -> Result<(Vec<Migration>, Option<Value>), kube::Error> {
         let client = self.executor.client();
         let mut migrations =
             with_timeout(Api::<Migration>::all(client.clone()).list(&ListParams::default())).await?.items;
         migrations.retain(|migration| logic::resource(migration) == resource);
-        // A CRD's group has a dot.
+        // The group of a custom resource always contains a dot, so its `plural.group` has at least two.
         let may_be_custom = resource.matches('.').count() > 1;
         let crd =
             if may_be_custom { with_timeout(request::get(client, &logic::crd_target(resource))).await? } else { None };
@@ -139,7 +137,7 @@ impl Migrator {
         let objects = request::metadata::<DynamicObject>(self.executor.client(), &kind);
         let page = match with_timeout(objects.list_metadata(&params)).await {
             Ok(page) => page,
-            // The token in the error continues at the current revision. Without one, the list starts again.
+            // The token has expired. The one in the error continues at the current revision. Without one, relist.
             Err(kube::Error::Api(status)) if status.code == 410 && at.continue_token.is_some() => {
                 at.continue_token = status.metadata.and_then(|list| list.continue_).filter(|token| !token.is_empty());
                 at.processed = if at.continue_token.is_some() { at.processed } else { 0 };

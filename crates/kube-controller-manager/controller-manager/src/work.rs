@@ -34,7 +34,7 @@ use crate::samples::Samples;
 /// When to retry a key whose writes are not in the caches yet. Their watch events usually queue it sooner.
 const CACHE_WAIT_DELAY: Duration = Duration::from_secs(1);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
-/// Extra workers for namespaces that have none while all regular workers are busy.
+/// When all regular workers are busy, up to this many extra workers serve the namespaces that have no worker.
 const SPARE_WORKERS: usize = 16;
 /// Replacements for blocked workers. Writes can hang in this many namespaces without stalling the others.
 const TEMPORARY_WORKERS: usize = 256;
@@ -57,7 +57,7 @@ pub trait Controller: Send + Sync + 'static {
         None
     }
 
-    /// Whether [`Self::confirm`] gets the manager's client, because the controller's own role cannot list what it needs.
+    /// Whether [`Self::confirm_plan`] gets the manager's client, because the controller's role lacks list permission.
     fn confirms_as_manager(&self) -> bool {
         false
     }
@@ -278,7 +278,7 @@ pub fn adopters<O: Object, K: Object>(
     }
 }
 
-/// Lists objects from the API server, and returns whether `uses` is false for all. For [`Controller::confirm`].
+/// Lists objects from the API server, and returns whether `uses` is false for all. For [`Controller::confirm_plan`].
 pub async fn is_unused<K: Object>(all: Api<K>, mut uses: impl FnMut(&K) -> bool) -> bool {
     let mut page = ListParams::default().limit(500);
     while let Ok(list) = all.list(&page).await.inspect_err(
@@ -340,8 +340,8 @@ impl Runner {
             self.controller.samples(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
         done.samples.iter().chain(&samples).for_each(|sample| self.samples.record(sample));
         let creates = plan.ops.iter().any(Op::is_create);
-        // An object that is created and deleted between two lists causes no event, so sync again. A write that a
-        // webhook has undone is visible at once, and causes no requeue.
+        // Sync again after a create, because an object that is deleted before the next relist causes no event. An
+        // update that a webhook has undone is already visible in the cache, and needs no requeue.
         if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.has_observed(write)) {
             plan.requeue(CACHE_WAIT_DELAY);
         }
@@ -372,7 +372,7 @@ impl Runner {
             return Outcome::Done;
         }
         match error {
-            // These are expected. A requester that lacks a permission may get it later.
+            // These errors occur in normal operation. A requester that lacks a permission may get it later.
             Error::Conflict { .. }
             | Error::OwnerGone { .. }
             | Error::UnexpectedlyPresent { .. }

@@ -235,7 +235,6 @@ pub fn announcing_node<'a>(
         .max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
 }
 
-/// Whether a node may announce load balancer IPs.
 pub fn can_announce(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let is = |kind: &str| conditions.into_iter().flatten().any(|c| c.type_ == kind && c.status == "True");

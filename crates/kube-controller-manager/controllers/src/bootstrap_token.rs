@@ -28,7 +28,6 @@ fn expiration(secret: &Secret) -> Option<Timestamp> {
     (!given.is_empty()).then(|| api::meta::deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
-/// Deletes a token that has expired.
 pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
     match expiration(secret) {
         Some(end) if end > now || !secret.deleting() => Plan::when_due(end, now, || Op::delete_unchanged(secret)),

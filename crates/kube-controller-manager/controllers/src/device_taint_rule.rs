@@ -20,11 +20,9 @@ const MIN_UPDATE_INTERVAL_SECONDS: i64 = 10;
 
 /// The objects that a rule can affect. They are read only when the condition may need an update.
 pub trait Cluster {
-    /// Returns all ResourceClaims.
     fn claims(&self) -> Vec<Arc<ResourceClaim>>;
     /// Returns the ResourceSlices of each pool.
     fn pools(&self) -> Vec<Vec<Arc<ResourceSlice>>>;
-    /// Returns one pod.
     fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>>;
 }
 
@@ -42,7 +40,7 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
             return plan;
         }
     }
-    // The count of evictions is lost in a restart.
+    // The count of evictions is lost in a restart, so the stored condition also shows whether eviction has started.
     let has_started = evicted > 0 || current.is_some_and(|it| it.reason != "NotStarted");
     let (reason, mut message) = match effect {
         "NoExecute" => match pending_evictions(rule, cluster, now) {

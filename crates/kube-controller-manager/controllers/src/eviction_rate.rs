@@ -9,17 +9,16 @@ use jiff::Timestamp;
 /// The eviction rates in nodes per second, and the thresholds that select one.
 #[derive(Clone, Copy, Debug)]
 pub struct Rates {
-    /// `--node-eviction-rate`
+    /// The rate for healthy zones, from `--node-eviction-rate`.
     pub normal: f64,
     /// `--secondary-node-eviction-rate`, for large unhealthy zones. In small unhealthy zones, eviction stops.
     pub secondary: f64,
     /// `--unhealthy-zone-threshold`: the fraction of unready nodes that makes a zone unhealthy
     pub unhealthy: f64,
-    /// `--large-cluster-size-threshold`
+    /// A zone with more nodes than this is large (`--large-cluster-size-threshold`).
     pub large: usize,
 }
 
-/// The node counts of a zone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Zone {
     pub ready: usize,
@@ -46,7 +45,7 @@ impl Rates {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvictionPermit {
     Now,
-    /// Not yet. Retry after this delay or, without one, when the health of the zone changes.
+    /// The node must wait. Retry after this delay or, without one, when the health of the zone changes.
     Later(Option<Duration>),
     /// No node in the cluster is ready, so the fault is probably in the control plane.
     AllNodesUnready,

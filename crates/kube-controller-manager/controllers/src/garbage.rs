@@ -73,7 +73,7 @@ pub enum OwnerState {
 
 #[derive(Debug, Default)]
 pub struct Graph {
-    /// Boxed, because up to half of a large table is empty.
+    /// The nodes are boxed to save memory, because up to half of a large hash table's slots are empty.
     nodes: HashMap<Uid, Box<Node>>,
     dependents: HashMap<Uid, BTreeSet<Uid>>,
     /// Owners whose deletion was observed and that still have dependents, and whether each was namespaced. They cannot
@@ -102,7 +102,7 @@ impl Graph {
             .filter(|owner| !new_owners.contains(owner.uid.as_str()))
             .map(|owner| owner.uid.clone())
             .collect();
-        // A dependent that no longer blocks its owner may have been the last that did.
+        // Queue waiting owners, because this object may have been the last dependent that blocked their deletion.
         let mut affected: Vec<Uid> =
             self.waiting_owners(&node.owners).into_iter().chain(dropped.iter().cloned()).collect();
         for owner in &dropped {

@@ -21,7 +21,7 @@ const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 pub const RECHECK: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Invalidates a token that has been unused for `period`, and deletes it after another `period`. Before executing the
-/// plan, the caller must check that no pod [`uses`] the Secret.
+/// plan, the caller must check that no pod uses the Secret ([`uses_secret`]).
 pub fn plan(secret: &Secret, account: &ServiceAccount, tracking: &ConfigMap, period: Duration, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let invalidated = secret.label(INVALID_SINCE).and_then(end_of_day);

@@ -30,7 +30,7 @@ const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure"
 
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// `--node-monitor-grace-period`
+    /// How long a node may go without a heartbeat (`--node-monitor-grace-period`).
     pub grace: Duration,
     /// `--node-startup-grace-period`, for nodes whose kubelet never reported
     pub startup_grace: Duration,
@@ -152,8 +152,8 @@ pub fn health_keys(node: &Node) -> Vec<String> {
         .map_or_else(|| vec![state.into(), format!("{state} {}", zone_of(node))], |_| Vec::new())
 }
 
-/// Returns a zone's node counts, given the number of nodes under each of the [`health_keys`]. Returns `None` if no node
-/// in the cluster is ready.
+/// Returns a zone's node counts, given the number of nodes under each of the [`zone_health_keys`]. Returns `None` if no
+/// node in the cluster is ready.
 pub fn zone_counts(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
     (count("ready") > 0)
         .then(|| Zone { ready: count(&format!("ready {zone}")), not_ready: count(&format!("unready {zone}")) })

@@ -20,7 +20,6 @@ pub fn fits_affinity(spec: &PodSpec, node: &Node) -> bool {
     required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| term_matches(term, node)))
 }
 
-/// Whether the node matches the PV's node affinity.
 pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required.as_ref());

@@ -38,7 +38,7 @@ impl Kind {
         }
     }
 
-    /// `v1` or `apps/v1`
+    /// Returns the `apiVersion`, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
     }

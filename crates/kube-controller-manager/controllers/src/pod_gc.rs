@@ -20,7 +20,7 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     pub node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
-    /// Whether a node has been missing for [`QUARANTINE`].
+    /// Whether a node has been missing for [`MISSING_NODE_QUARANTINE`].
     pub is_quarantine_over: &'a dyn Fn(&str) -> bool,
     /// How many finished pods to keep. If it is not positive, all are kept.
     pub terminated_threshold: i32,

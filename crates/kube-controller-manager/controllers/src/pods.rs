@@ -24,7 +24,7 @@ pub fn trim(pod: &mut Pod) {
                 || volume.ephemeral.is_some()
                 || csi_translation::Plugin::of_inline(volume).is_some()
         });
-        // Decoding allocates room for at least four volumes, each of which takes kilobytes.
+        // Free the spare capacity: decoding allocates room for at least four volumes, each of which takes kilobytes.
         volumes.shrink_to_fit();
     }
     spec.containers.shrink_to_fit();
@@ -107,7 +107,6 @@ pub(crate) fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now:
     times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
 
-/// Returns the patch that sets a pod's DisruptionTarget condition.
 pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) -> Op {
     let condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,

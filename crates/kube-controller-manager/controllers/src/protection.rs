@@ -73,7 +73,6 @@ fn sync_finalizer<K: Object + Clone + Serialize>(
     }
 }
 
-/// Returns the names of a pod's PVCs.
 pub fn claims(pod: &Pod) -> impl Iterator<Item = String> {
     pods::volumes(pod).filter_map(|volume| claim_of(pod, volume))
 }

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::meta::{Meta, after_seconds};
 use crate::pods;
 
-/// How the status message of a rejected pod begins, with our kubelet and upstream's.
+/// The start of a rejected pod's status message, which is the same with our kubelet and upstream's.
 const MESSAGE_PREFIX: &str = "Pod was rejected";
 /// The delay doubles from 1 s to 64 s.
 const MAX_DOUBLINGS: usize = 6;

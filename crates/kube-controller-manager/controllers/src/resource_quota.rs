@@ -29,8 +29,8 @@ pub struct Observed<'a> {
     pub device_classes: &'a [Arc<DeviceClass>],
     /// Returns the number of objects of another resource, or `None` if that is not known yet.
     pub count: &'a dyn Fn(&str) -> Option<usize>,
-    /// If false, usage is never lowered: what is charged but not cached is about to be created, and must not be granted
-    /// twice.
+    /// If false, usage is never lowered. An object that admission has charged may not be cached yet, and its share of
+    /// the quota must not be granted twice.
     pub may_have_shrunk: bool,
 }
 
@@ -100,7 +100,7 @@ fn used(quota: &ResourceQuota, hard: &Amounts, recorded: &Amounts, observed: &Ob
     used
 }
 
-/// Whether its spec has other limits than its status.
+/// Whether the quota's `spec.hard` differs from its `status.hard`.
 pub fn has_new_limits(quota: &ResourceQuota) -> bool {
     let wanted = Amounts::of(quota.spec.as_ref().and_then(|s| s.hard.as_ref()));
     wanted != Amounts::of(quota.status.as_ref().and_then(|s| s.hard.as_ref()))

@@ -72,7 +72,7 @@ pub(crate) fn target_ref(pod: &Pod) -> ObjectReference {
     }
 }
 
-/// Returns the creation time of a `new` Service, or else the earliest readiness change of the `turned` pods.
+/// Returns the creation time of a `new` Service, or else the earliest readiness change of `changed_pods`.
 pub(crate) fn trigger_time<'a>(
     new: Option<&Service>,
     changed_pods: impl Iterator<Item = &'a Pod>,

@@ -167,7 +167,7 @@ impl Proxier {
 
     /// Reads the UDP frontends of the old rules, which include Services that were deleted while no kube-proxy ran.
     async fn inherit_frontends(&self) {
-        // Lets the health check report a command that hangs.
+        // Mark a sync as pending, so that the health check fails if the command below hangs.
         self.health.queued(self.family(), Timestamp::now());
         for mode in Mode::ALL {
             match (KernelRules { mode, ..self.kernel }).udp_frontends().await {
@@ -270,7 +270,7 @@ impl Proxier {
 
     fn report(&self, sync: &Sync, took: Duration, full: bool, now: Timestamp, trigger_times: &[Timestamp]) {
         let model = self.model.lock();
-        // Changes that arrived meanwhile have woken the loop again.
+        // Changes that arrived during this sync have already woken the loop for another one.
         self.health.updated(model.config().family, now);
         self.metrics.synced(took, full, now.as_second());
         let Some(text) = &sync.restore else { return };

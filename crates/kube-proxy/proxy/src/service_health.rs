@@ -112,7 +112,8 @@ impl ServiceHealth {
     }
 }
 
-/// A family that is not proxied is served only if the other is unrestricted.
+/// Whether health checks are answered on `ip`. An IP family without a proxier is served only if the other family's
+/// `nodePortAddresses` are unrestricted.
 fn is_served(addresses: &[Option<NodePortAddresses>; 2], ip: IpAddr) -> bool {
     let family = if ip.is_ipv4() { Family::V4 } else { Family::V6 };
     match addresses[family as usize].as_ref().or(addresses.iter().flatten().next()) {

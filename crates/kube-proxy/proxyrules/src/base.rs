@@ -9,7 +9,7 @@ use crate::rules::{RuleSet, Table};
 /// An empty chain, whose absence shows that the tables were flushed.
 const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
 
-/// Chains, with words that their listings must contain. `iptables -F` empties chains without deleting them.
+/// The text that each chain's listing must contain. This detects `iptables -F`, which empties chains but keeps them.
 pub type Canaries = BTreeMap<(Table, &'static str), Vec<&'static str>>;
 
 pub(crate) const SERVICES: &str = "KUBE-SERVICES";

@@ -10,7 +10,6 @@ use crate::names::{Protocol, ServiceKey};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
-/// Namespace and name of an EndpointSlice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SliceKey {
     pub namespace: String,

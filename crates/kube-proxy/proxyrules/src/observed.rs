@@ -11,7 +11,7 @@ use crate::rules::{Change, Table};
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Observed {
     pub(crate) chains: BTreeSet<(Table, String)>,
-    /// (table, from, to)
+    /// The table, source chain and target chain of each jump.
     pub(crate) jumps: BTreeSet<(Table, String, String)>,
     /// The chains in the nftables mode's table.
     pub(crate) nft_chains: BTreeSet<String>,

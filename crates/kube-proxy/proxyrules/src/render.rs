@@ -89,15 +89,15 @@ impl<'a> Port<'a> {
         }
     }
 
-    /// `-m tcp -p tcp -d 10.96.0.1 --dport 443`
+    /// Returns the match for this port on `ip`, such as `-m tcp -p tcp -d 10.96.0.1 --dport 443`.
     fn destination(&self, ip: IpAddr) -> String {
         let protocol = self.service.protocol.as_lower();
         format!("-m {protocol} -p {protocol} -d {ip} --dport {}", self.service.port)
     }
 
     /// Returns whether an endpoint needs its own chain, which records session affinity and masquerades hairpin traffic.
-    /// A pod on another node can hairpin through this node unmasqueraded only via an external address with the policy
-    /// `Local`.
+    /// A remote endpoint's hairpin traffic needs it only with `externalTrafficPolicy: Local`, as it is masqueraded
+    /// otherwise.
     fn has_chain(&self, endpoint: &Endpoint) -> bool {
         !self.compact || !endpoint.remote || self.service.external_local || self.service.affinity_seconds.is_some()
     }

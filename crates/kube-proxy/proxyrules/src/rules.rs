@@ -56,7 +56,6 @@ impl RuleSet {
         self.chains.keys().map(|(table, chain)| (*table, chain.as_str()))
     }
 
-    /// Number of rules in a table.
     pub fn rules(&self, table: Table) -> usize {
         self.chains.iter().filter(|((of, _), _)| *of == table).map(|(_, body)| body.lines().count()).sum()
     }

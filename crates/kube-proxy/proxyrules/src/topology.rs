@@ -29,7 +29,7 @@ impl<'a> Categorized<'a> {
 pub(crate) struct ResolvedPort<'a> {
     pub service: &'a ServicePort,
     pub used: Categorized<'a>,
-    /// 0 for all but the first port, because a Service has one health check.
+    /// This is 0 for all ports but the first, because a Service has only one health check.
     pub health_check_node_port: u16,
 }
 

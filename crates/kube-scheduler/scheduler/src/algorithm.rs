@@ -10,7 +10,7 @@ use scheduling::{Decision, Outcome, PodInfo, Profile, ResultCache, Snapshot, can
 use crate::metrics::Metrics;
 use crate::records::Records;
 
-/// `RUST_LOG` filters and log queries select these lines by this name.
+/// The target of this module's log lines, by which `RUST_LOG` and log queries select them.
 const LOG_TARGET: &str = "scheduler::core";
 /// Plugins are timed individually in one of this many cycles.
 const PLUGIN_METRICS_PERIOD: u64 = 10;
@@ -82,7 +82,6 @@ impl Algorithm {
         }
     }
 
-    /// Discards the cached plugin results.
     pub fn invalidate(&mut self) {
         self.cache = ResultCache::default();
     }

@@ -10,7 +10,7 @@ use crate::core::Binding;
 use crate::report::Report;
 use crate::writer::{BindResult, Writer};
 
-/// `RUST_LOG` filters and log queries select these lines by this name.
+/// The target of this module's log lines, by which `RUST_LOG` and log queries select them.
 const LOG_TARGET: &str = "scheduler::writer";
 /// The back-off for reading a pod after its binding has failed. Retries stop when the delay reaches the maximum.
 const FIRST_READ_DELAY: Duration = Duration::from_millis(250);

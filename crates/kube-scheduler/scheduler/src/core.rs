@@ -1,8 +1,8 @@
 //! The scheduler's state and decisions, without IO.
 //!
-//! Informer events enter through the `*_changed` and `*_deleted` methods. [`Core::step`] runs one scheduling cycle and
-//! returns an [`Effect`], which the caller executes. Its result comes back through the method that the variant
-//! names.
+//! Informer events enter through the `*_changed` and `*_deleted` methods. [`Core::run_next_cycle`] runs one scheduling
+//! cycle and returns an [`Effect`], which the caller executes. Its result comes back through the method that the
+//! variant names.
 //!
 //! [`Core`] only coordinates. Each of its fields owns one kind of state and does not depend on `Core`. Its methods are
 //! grouped by phase:
@@ -104,7 +104,6 @@ impl Core {
         Core { groups, ..self }
     }
 
-    /// Whether PodGroups are enabled.
     pub(crate) fn has_pod_groups(&self) -> bool {
         self.groups.is_some()
     }
@@ -134,7 +133,7 @@ impl Core {
         Some(effect)
     }
 
-    /// When [`Core::step`] next has work, if no event arrives before.
+    /// When [`Core::run_next_cycle`] next has work, if no event arrives before.
     pub fn deadline(&self) -> Option<Instant> {
         // A PodGroup status update needs a write slot. If none is free, the next finished write wakes the loop.
         let status = self.groups.as_ref().and_then(Groups::next_status_check).filter(|_| self.queue.slots.free() > 0);

@@ -223,7 +223,6 @@ impl Reduced for DisruptionBudget {
     }
 }
 
-/// An object that is kept unchanged.
 #[derive(Clone, Debug)]
 pub(crate) struct Whole<K>(pub Arc<K>);
 

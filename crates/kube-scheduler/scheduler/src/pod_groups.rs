@@ -44,7 +44,7 @@ struct Group {
     members: BTreeMap<Box<str>, Box<str>>,
     /// The extender responses for the next simulation.
     extender_rounds: ExtenderRounds,
-    /// Whether the true condition was sent since `object` last changed.
+    /// Whether PodGroupScheduled=True was sent since `object` last changed.
     status_sent: bool,
     /// The UIDs of the pods that this scheduler bound before the condition became true. They may have finished since.
     bound: BTreeSet<Box<str>>,
@@ -188,7 +188,7 @@ impl Groups {
         }
     }
 
-    /// Stops counting bound pods that have left the group. Members that are placed now may be using their resources.
+    /// Stops counting bound pods that have left the group, because newly placed members may reuse their resources.
     pub(crate) fn forget_former_members(&mut self, pod: &PodInfo) {
         if let Some(group) = self.group_mut(pod) {
             group.bound.retain(|uid| group.members.contains_key(uid));
@@ -209,7 +209,7 @@ impl Groups {
         }
     }
 
-    /// Schedules another attempt after the write of the true condition has failed.
+    /// Schedules another attempt after the write of PodGroupScheduled=True has failed.
     pub(crate) fn retry_status(&mut self, object: &PodGroup, now: Instant) {
         let [namespace, name] =
             [&object.metadata.namespace, &object.metadata.name].map(|field| field.as_deref().unwrap_or_default());
@@ -220,7 +220,7 @@ impl Groups {
         }
     }
 
-    /// When [`Groups::pop_scheduled`] next has a group to check.
+    /// When [`Groups::pop_scheduled_group`] next has a group to check.
     pub(crate) fn next_status_check(&self) -> Option<Instant> {
         self.status_checks.values().min().copied()
     }
@@ -239,7 +239,7 @@ impl Groups {
 }
 
 impl Group {
-    /// Whether the PodGroup exists, and a true condition is neither in its status nor sent.
+    /// Whether the PodGroup exists, and PodGroupScheduled=True is neither in its status nor sent.
     fn needs_status(&self) -> bool {
         let Some(object) = self.object.as_ref().filter(|_| !self.status_sent) else { return false };
         let mut conditions = object.status.iter().flat_map(|status| status.conditions.iter().flatten());

@@ -2,7 +2,7 @@
 //!
 //! A pod is in exactly one state: *active* (tried next, by rank and then age), *backoff* (to be retried after a delay),
 //! *unschedulable* (waiting for a cluster event), *gated*, or *in flight* (being scheduled or bound). The queue reads
-//! no clock: `now` is an argument, and [`Queue::deadline`] says when to call it again.
+//! no clock: `now` is an argument, and [`Queue::next_flush_time`] says when to call it again.
 
 mod active;
 
@@ -58,19 +58,18 @@ struct Entry {
     attempts: u32,
     /// How many attempts ended in an error.
     errors: u32,
-    /// When it was first put in the queue.
+    /// When the pod was first put in the queue.
     since: Instant,
     /// When it entered its current state. Among pods of equal rank, the one that entered first is tried first.
     entered: Instant,
     serial: u64,
-    /// Its `queueSort` rank when it entered its state.
+    /// The pod's `queueSort` rank when it entered its current state.
     rank: i64,
-    /// When it is retried at the latest, if it is unschedulable.
+    /// When an unschedulable pod is retried at the latest.
     flush_at: Instant,
     plugins: Vec<&'static str>,
     /// The UIDs of the pods that its last attempt preempted.
     victims: Vec<Box<str>>,
-    /// When its backoff ends.
     backoff_until: Instant,
     failed_with_error: bool,
     /// Whether the pod or the cluster changed while it was in flight.
@@ -193,7 +192,7 @@ impl Queue {
     }
 
     /// Takes the next pod. If none is active, takes one early from backoff, unless it failed with an error. Returns
-    /// `None` while the next pod has to wait for one of the [`Slots`].
+    /// `None` while the next pod has to wait for one of the [`WriteSlots`].
     pub fn pop(&mut self, now: Instant) -> Option<Popped> {
         let early = self.backing_off.iter().map(|(_, _, uid)| &self.entries[uid]).filter(|it| !it.failed_with_error);
         let active = self.active.heads().map(|uid| &self.entries[uid]);
@@ -242,7 +241,7 @@ impl Queue {
         self.move_to(uid, state, now)
     }
 
-    /// Requeues a pod with a reserved node until `plugin`'s queueing hint fires, at most for `longest`. Its next cycle
+    /// Requeues a pod with a reserved node until `plugin`'s queueing hint fires, at most for `timeout`. Its next cycle
     /// counts as the same attempt.
     pub fn wait(&mut self, uid: &str, plugin: &'static str, timeout: Duration, now: Instant) {
         if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), timeout.min(UNSCHEDULABLE_FLUSH), now).is_some() {
@@ -328,7 +327,7 @@ impl Queue {
         moved
     }
 
-    /// When [`Queue::tick`] next has something to do.
+    /// When [`Queue::flush_expired`] next has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         let backoff = self.backing_off.first().map(|(at, ..)| *at);
         let flush = self.unschedulable.first().map(|(flush_at, ..)| *flush_at);

@@ -20,7 +20,7 @@ const FILE_SUFFIX: &str = ".decision.json";
 
 pub struct Records {
     writer: SyncSender<Record>,
-    /// The state of the rate limit: when the records so far would have finished, at one per [`MIN_INTERVAL`].
+    /// The rate limiter's clock. Each record advances it by [`MIN_INTERVAL`], up to [`BURST`] intervals ahead of now.
     rate_limit_time: Instant,
 }
 

@@ -1,10 +1,10 @@
 //! Limits concurrent writes, fairly between namespaces. Scheduling waits for a slot, so that requests do not pile up at
 //! a slow API server.
 //!
-//! A namespace gets another slot while it holds fewer than [`SHARE_FACTOR`] times the free slots, not counting the
-//! [`RESERVED_SLOTS`]. A lone namespace can therefore use 185. If those writes hang, a second namespace can use 21, a
-//! third 2, and 256 more one each. Pods are scheduled in queue order, except that a namespace at its limit is skipped
-//! once one of its writes has taken [`SLOW_WRITE`].
+//! A namespace gets another slot while it holds fewer than [`NAMESPACE_SHARE_FACTOR`] times the free slots, not
+//! counting the [`RESERVED_SLOTS`]. A lone namespace can therefore use 185. If those writes hang, a second namespace
+//! can use 21, a third 2, and 256 more one each. Pods are scheduled in queue order, except that a namespace at its
+//! limit is skipped once one of its writes has taken [`SLOW_WRITE_THRESHOLD`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ pub struct Slots {
     in_use: usize,
 }
 
-/// Slots in use. They must be returned with [`Slots::release`].
+/// Slots in use. They must be returned with [`WriteSlots::release`].
 #[derive(Debug)]
 pub struct HeldSlots {
     namespace: Box<str>,

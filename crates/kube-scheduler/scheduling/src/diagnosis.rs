@@ -36,7 +36,7 @@ impl Diagnosis {
         Self { all_nodes, ..Self::default() }
     }
 
-    /// `0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu.`
+    /// Returns text such as `0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu.`
     pub fn message(&self) -> String {
         if let Some((plugin, error)) = &self.error {
             return format!("running {plugin:?} filter plugin: {error}");

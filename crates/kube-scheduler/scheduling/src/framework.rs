@@ -73,7 +73,7 @@ pub trait Filter: Send + Sync {
 pub trait Score: Send + Sync {
     fn score(&self, node: &NodeInfo) -> i64;
 
-    /// Like [`Filter::is_local`], for the score before normalization.
+    /// Like [`Filter::is_node_local`], for the score before normalization.
     fn is_local(&self) -> bool {
         false
     }
@@ -91,8 +91,8 @@ pub trait Score: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permit {
     Allow,
-    /// Keep the node reserved, at most this long in total. The plugin runs again when its [`Plugin::hint`] returns
-    /// true.
+    /// Keep the node reserved, at most this long in total. The plugin runs again when its [`Plugin::queueing_hint`]
+    /// returns true.
     Wait(Duration),
     Deny(Rejection),
 }
@@ -113,7 +113,7 @@ pub trait Plugin: Send + Sync {
         PreFilter::Skip
     }
 
-    /// Like [`Plugin::pre_filter`], but updates the cached counts from [`Filter::into_counts`] instead of recounting.
+    /// Like [`Plugin::pre_filter`], but updates the counts from [`Filter::into_cached_counts`] instead of recounting.
     fn pre_filter_cached<'a>(&'a self, cycle: Cycle<'a>, _cached: CachedCounts<'a>) -> PreFilter<'a> {
         self.pre_filter(cycle)
     }
@@ -122,7 +122,7 @@ pub trait Plugin: Send + Sync {
         None
     }
 
-    /// Like [`Plugin::pre_score`], but updates the cached counts from [`Score::into_counts`] instead of recounting.
+    /// Like [`Plugin::pre_score`], but updates the counts from [`Score::into_cached_counts`] instead of recounting.
     fn pre_score_cached<'a>(
         &'a self,
         cycle: Cycle<'a>,

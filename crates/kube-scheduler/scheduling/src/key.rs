@@ -1,4 +1,4 @@
 //! The key of a namespaced object.
 
-/// (namespace, name)
+/// The namespace and the name of an object.
 pub type Key = (Box<str>, Box<str>);

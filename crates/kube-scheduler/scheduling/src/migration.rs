@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use csi_translation::Plugin;
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 
-/// Returns the driver and the handle of a pod's in-tree volume.
 pub fn inline(volume: &Volume, namespace: &str) -> Option<(String, String)> {
     let csi = csi_translation::inline(volume, namespace).ok()??.csi?;
     Some((csi.driver, csi.volume_handle))

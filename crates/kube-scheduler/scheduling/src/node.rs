@@ -22,14 +22,14 @@ pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 pub struct NodeInfo {
     pub name: Arc<str>,
     pub labels: Labels,
-    /// The [`digest`] of the annotations.
+    /// The hash of the annotations.
     #[serde(default)]
     pub annotations: u64,
     pub taints: Box<[Taint]>,
     pub unschedulable: bool,
     pub allocatable: Resources,
     pub allowed_pods: i64,
-    /// Bytes by image name.
+    /// The size in bytes of each image on the node.
     pub images: Arc<HashMap<Box<str>, i64>>,
     /// The node's `status.declaredFeatures`.
     pub features: Arc<[String]>,

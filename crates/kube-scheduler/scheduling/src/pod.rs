@@ -27,7 +27,7 @@ pub struct PodInfo {
     pub name: Box<str>,
     pub uid: Box<str>,
     pub labels: Labels,
-    /// The [`digest`] of the annotations.
+    /// The hash of the annotations.
     #[serde(default)]
     pub annotations: u64,
     pub owner: Option<Owner>,
@@ -48,7 +48,7 @@ pub struct PodInfo {
     pub spread: Box<[SpreadConstraint]>,
     pub images: Box<[Box<str>]>,
     pub gates: Box<[Box<str>]>,
-    /// Its PersistentVolumeClaims, by name.
+    /// The names of the pod's PVCs.
     pub claims: Box<[Box<str>]>,
     /// Those of the PVCs that belong to its ephemeral volumes.
     #[serde(default)]
@@ -98,7 +98,6 @@ pub struct UnscheduledCondition {
     pub since: Option<Timestamp>,
 }
 
-/// The controlling owner.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct Owner {
     pub kind: Box<str>,

@@ -1,6 +1,6 @@
 //! The result of the `postFilter` extension point, and the ranking of preemption candidates.
 //!
-//! [`crate::plugins::default_preemption`] selects the victims on each node. [`best`] then picks one of those nodes.
+//! [`crate::plugins::default_preemption`] selects the victims on each node. [`best_candidate`] then picks a node.
 
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub enum Nomination {
 #[derive(Debug)]
 pub struct Candidate {
     pub node: Arc<str>,
-    /// The most important first.
+    /// The pods to evict, the most important first.
     pub victims: Vec<Arc<PodInfo>>,
     cost: Cost,
 }

@@ -81,7 +81,7 @@ pub struct Profile {
     pub device_timeout: Duration,
     pub(crate) version: Version,
     plugins: Vec<NamedPlugin>,
-    /// For each [`Point`], the indexes into `plugins` and the weights.
+    /// For each [`ExtensionPoint`], the indexes into `plugins` and the weights.
     points: [Vec<(usize, i64)>; Point::ALL.len()],
 }
 

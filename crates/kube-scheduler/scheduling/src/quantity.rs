@@ -3,12 +3,12 @@
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Whole units (bytes, devices).
+/// Returns the quantity in whole units, such as bytes or devices.
 pub fn value(quantity: &Quantity) -> i64 {
     read(quantity).value()
 }
 
-/// Thousandths (milli-CPU).
+/// Returns the quantity in thousandths, such as milli-CPU.
 pub fn milli_value(quantity: &Quantity) -> i64 {
     read(quantity).milli_value()
 }

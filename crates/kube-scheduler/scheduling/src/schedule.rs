@@ -37,7 +37,6 @@ pub enum Outcome {
     Candidates(Vec<(Arc<str>, i64)>),
     /// No node is feasible. The `postFilter` result may name pods to preempt.
     Unfit(Box<Diagnosis>, PostFilter),
-    /// There is no node at all.
     NoNodes,
 }
 
@@ -162,13 +161,13 @@ pub fn decide(
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
 
-/// Runs only the filter phase. Returns the indexes of the feasible nodes, and the state of the attempt.
+/// Returns the indexes of the feasible nodes, and the state of the attempt.
 pub(crate) fn search<'a>(profile: &'a Profile, cycle: Cycle<'a>, seed: u64) -> (Vec<usize>, Attempt<'a>) {
     let mut attempt = Attempt::new(cycle, seed);
     (filter(profile, &mut attempt, None, None, &mut |_| {}), attempt)
 }
 
-/// Finishes a cycle in which extenders rejected all [`candidates`]. Preemption may still help on other nodes.
+/// Finishes a cycle in which extenders rejected all candidate nodes. Preemption may still help on other nodes.
 pub fn rejected_by_extenders(
     profile: &Profile,
     cycle: Cycle<'_>,

@@ -45,7 +45,7 @@ pub struct Snapshot {
     nodes: Vec<Arc<NodeInfo>>,
     /// The version of each node.
     versions: Vec<u64>,
-    /// The newest version.
+    /// The version that was last given to a node.
     clock: u64,
     index: HashMap<Arc<str>, usize>,
     #[serde(skip)]
@@ -53,7 +53,7 @@ pub struct Snapshot {
     #[serde(rename = "homeless")]
     on_unknown_nodes: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     images: HashMap<Box<str>, usize>,
-    /// Covers all pods, including those on unknown nodes.
+    /// Indexes all pods, including those on unknown nodes.
     #[serde(skip)]
     pod_index: PodIndex,
     /// Nominated pods by node name.

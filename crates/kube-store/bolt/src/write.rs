@@ -91,12 +91,10 @@ impl Writer {
         writer
     }
 
-    /// The length of the file.
     pub fn bytes(&self) -> u64 {
         self.end() * PAGE_BYTES as u64
     }
 
-    /// Returns the ID of the next page to be planned.
     fn end(&self) -> u64 {
         self.pages.last().map_or(FIRST_PAGE, |page| page.id + page.span)
     }
@@ -138,7 +136,6 @@ impl Writer {
         }
     }
 
-    /// Encodes the meta pages and the freelist.
     fn first_pages(&self) -> Vec<u8> {
         let root = self.pages.last().expect("the buckets' page is always there").id;
         let meta = |transaction| Meta { page_bytes: PAGE_BYTES as u32, root, free: 2, pages: self.end(), transaction };
@@ -196,7 +193,7 @@ fn split_into_pages(all: Range<usize>, limit: usize, bytes: impl Fn(usize) -> us
     let mut parts: Vec<(Range<usize>, usize)> = Vec::new();
     for n in all {
         let more = ELEMENT_BYTES + bytes(n);
-        // With only one child per page, long keys would add levels forever.
+        // Take at least two items. With one child per page, long keys would add tree levels forever.
         match parts.last_mut().filter(|(range, filled)| range.len() < 2 || filled + more <= limit) {
             Some((range, filled)) => (range.end, *filled) = (n + 1, *filled + more),
             None => parts.push((n..n + 1, HEADER_BYTES + more)),

@@ -33,7 +33,7 @@ use crate::record::{HasFields as _, StoredEvent};
 const MAX_SCANNED: usize = 16_384;
 /// The size of the compacted transactions that are kept for watchers that are about to read them.
 const KEPT_BYTES: usize = 16 << 20;
-/// Replaces [`KEPT_BYTES`] if all compacted events predate the previous compaction, so watchers had time to read them.
+/// This smaller limit applies if all compacted events predate the previous compaction: watchers had time to read them.
 const KEPT_OLD_BYTES: usize = 256 << 10;
 /// The memory that an event uses in addition to its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
@@ -177,7 +177,7 @@ impl History {
         assert!(at >= self.compacted, "compaction only goes forward");
         let (from, gone, end) = (self.position(self.compacted), self.position(at), self.position(at + 1));
         let versions = self.transactions.range(from..end).flat_map(Events::events).map(|event| event.kv.fields());
-        // The first version of a key replaces nothing.
+        // Skip the first version of a key, because it leaves no older version to compact.
         let keys: HashSet<&Bytes> = versions.filter(|kv| kv.version != 1).map(|kv| kv.key).collect();
         let mut list = Vec::from_iter(keys.into_iter().cloned());
         list.sort_unstable();
@@ -240,9 +240,9 @@ impl History {
         places.map(move |at| (&self.transactions[at], at.checked_sub(older).map(|at| &self.recent[at])))
     }
 
-    /// Reads whole transactions for one watcher, until it reaches a limit, the end or `MAX_SCANNED`. A watcher that
-    /// is only slightly behind is not affected by a compaction since it was admitted.
-    /// Without `prev_kv`, previous versions may be left out instead of being decompressed.
+    /// Reads whole transactions for one watcher, until it reaches a limit, the end or `MAX_SCANNED_EVENTS`. A watcher
+    /// that is only slightly behind is not affected by a compaction since it was admitted. Without `prev_kv`, previous
+    /// versions may be left out instead of being decompressed.
     pub fn read(&self, revisions: Range<i64>, filter: &Filter, limits: Limits, prev_kv: bool) -> Result<Batch, Error> {
         self.check(revisions.start, self.oldest)?;
         let mut batch = Batch { next: revisions.start, ..Batch::default() };

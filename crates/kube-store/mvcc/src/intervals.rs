@@ -112,7 +112,7 @@ impl<Id: Ord> Intervals<Id> {
         TreeIter { waiting: self.root.as_deref().into_iter().collect(), key: Some(key) }.flatten()
     }
 
-    /// SplitMix64.
+    /// Generates the next pseudo-random priority with SplitMix64.
     fn next_priority(&mut self) -> u64 {
         self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.rng_state ^ self.rng_state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

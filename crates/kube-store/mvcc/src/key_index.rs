@@ -152,7 +152,7 @@ impl KeyIndex {
         self.versions.list().is_empty()
     }
 
-    /// Every version, oldest first.
+    /// Returns every version, oldest first.
     pub fn versions(&self) -> impl Iterator<Item = (Revision, &Record)> {
         self.versions.list().iter().map(|v| (v.revision(), &v.kv))
     }

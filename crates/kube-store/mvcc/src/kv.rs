@@ -25,7 +25,6 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    /// Returns the size of the key and the value.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.len()
     }
@@ -101,8 +100,8 @@ impl KeyRange {
         }
     }
 
-    /// The bounds for an ordered map. An inverted range, which a map would panic on, is
-    /// turned into an empty one.
+    /// Returns the bounds for an ordered map. An inverted range becomes an empty one, because the map would panic on
+    /// it.
     pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         match self {
             KeyRange::Single(key) => (Bound::Included(key), Bound::Included(key)),

@@ -22,11 +22,11 @@ use bytes::Bytes;
 
 use crate::error::Error;
 
-/// etcd's limit, which is about 285 years.
+/// The longest TTL that etcd accepts, which is about 285 years.
 const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 /// The size that a lease counts against the quota, without its keys.
 pub const LEASE_BYTES: usize = 300;
-/// After a leader change, only leases with at least this many keys are staggered. Those of locks expire on time.
+/// A new leader spreads out the deadlines of leases with at least this many keys. Lock leases still expire on time.
 const MIN_STAGGERED_KEYS: usize = 100;
 const STAGGERED_KEYS_PER_MS: u64 = 4;
 
@@ -101,7 +101,7 @@ pub struct Expiry {
 impl Expiry {
     /// Gives every lease its full TTL again, for a new or restarted leader.
     ///
-    /// Leases with many keys are staggered. Otherwise all Events would be deleted at once, which stalls other writes.
+    /// Deadlines of leases with many keys are spread out, because deleting all Events at once would stall other writes.
     pub fn promote(leases: &Leases, now_ms: u64) -> Expiry {
         let mut expiry = Expiry::default();
         let mut large = Vec::new();

@@ -9,7 +9,7 @@
 //! - Revisions only increase. A transaction that changes nothing gets none.
 //! - A command either applies completely, or fails before it has changed anything.
 //! - Keys and values are shared [`bytes::Bytes`]. Readers and watchers never copy them, except for the values that
-//!   [`Store::compressed`] compresses.
+//!   [`Store::with_compression`] compresses.
 //! - `compacted <= revision`, and every revision from `compacted` on can be read and watched.
 //!
 //! # Worked example

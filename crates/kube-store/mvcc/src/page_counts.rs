@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use crate::kv::KeyRange;
 
-/// The most paged lists whose counts are remembered.
 const MAX_LISTS: usize = 64;
 
 #[derive(Debug, Default)]

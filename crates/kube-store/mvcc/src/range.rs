@@ -44,7 +44,7 @@ impl Bounds {
 #[derive(Debug, Clone)]
 pub struct Range {
     pub keys: KeyRange,
-    /// 0 is no limit.
+    /// The most keys to return. 0 means no limit.
     pub limit: usize,
     /// 0 means the latest revision.
     pub revision: i64,

@@ -7,8 +7,8 @@ use packed::{Dense, Packed, Packer, Splice};
 
 use crate::kv::{Event, KeyValue};
 
-/// A value of this size is too large for a dictionary. It is compared with an earlier version of its key instead, or
-/// compressed by itself.
+/// A value of this size is too large for dictionary compression. It is stored as a difference from an earlier version
+/// of its key instead, or compressed by itself.
 const LARGE_BYTES: usize = 60_000;
 
 /// One version of a key. Cloning it does not copy or decompress the value.
@@ -83,7 +83,7 @@ impl PackedVersion {
 #[derive(Clone, Copy)]
 pub(crate) struct Fields<'a> {
     pub key: &'a Bytes,
-    /// Empty if it is compressed.
+    /// The value, which is empty here if it is stored compressed.
     pub value: &'a [u8],
     pub create_revision: i64,
     pub mod_revision: i64,
@@ -137,7 +137,7 @@ fn compress(packer: &mut Packer, kv: &KeyValue, value: &[u8]) -> Option<Record> 
     if value.len() >= LARGE_BYTES {
         return Some(Record::large(kv, Base::Dense(Dense::if_smaller(value)?.into()), None));
     }
-    // The resource in /registry/RESOURCE/...
+    // Values are compressed per resource type, which is the RESOURCE in the key /registry/RESOURCE/...
     let value = packer.pack(kv.key.split(|byte| *byte == b'/').nth(2).unwrap_or_default(), value)?;
     let KeyValue { create_revision, mod_revision, version, lease, .. } = *kv;
     let packed = PackedVersion { key: kv.key.clone(), value, create_revision, mod_revision, version, lease };
@@ -211,7 +211,6 @@ impl Record {
         }
     }
 
-    /// Returns the size of the key and the uncompressed value.
     pub fn bytes(&self) -> usize {
         match &self.0 {
             Form::Plain(kv) => kv.bytes(),

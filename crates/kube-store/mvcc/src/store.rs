@@ -163,7 +163,7 @@ impl Store {
         self.check_revision(revision)
     }
 
-    /// Walks the whole range to count its keys, unless their number is `known`.
+    /// Finds the versions in a range. It walks the whole range to count the keys, unless their number is `known`.
     fn collect<'a>(&self, range: &'a Range, newest: i64, known: Option<usize>) -> Selection<'a> {
         let at = if range.revision > 0 { range.revision } else { newest };
         let limit = if range.count_only { 0 } else { range.fetch_limit() };
@@ -352,7 +352,8 @@ impl Store {
             store.leases.grant(id, ttl_seconds)?;
         }
         let mut events = Vec::new();
-        // Keys with versions to compact. There are some only in etcd's snapshots, whose compaction may be unfinished.
+        // Collect the keys with versions below the compact revision. Only an etcd snapshot has any, because etcd may
+        // save one in the middle of a compaction.
         let mut compactable = Vec::new();
         for (at, record) in records {
             assert!(at.main <= revision, "a record from after the checkpoint");
@@ -430,7 +431,7 @@ fn quota_bytes(kv: &Record) -> usize {
 }
 
 /// A write transaction in progress. Its changes enter the index at once, so that its own reads see them, and enter the
-/// history on [`Write::commit`].
+/// history on [`WriteTxn::commit`].
 pub(crate) struct Write<'a> {
     store: &'a mut Store,
     main: i64,

@@ -9,7 +9,7 @@ use crate::history::Transaction;
 use crate::intervals::Intervals;
 use crate::kv::KeyRange;
 
-/// Watchers by their key or range. Single keys are in a hash map.
+/// Indexes watchers by the key or range that they watch. Watchers of single keys are in a hash map.
 #[derive(Debug)]
 pub struct Registry<Id> {
     keys: HashMap<Bytes, BTreeSet<Id>>,
@@ -40,7 +40,7 @@ impl<Id: Ord> Registry<Id> {
         }
     }
 
-    /// Every watcher, once per range that it watches.
+    /// Returns every watcher, once per range that it watches.
     pub fn all(&self) -> impl Iterator<Item = &Id> {
         self.keys.values().flatten().chain(self.ranges.all())
     }

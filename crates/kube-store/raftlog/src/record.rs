@@ -1,7 +1,7 @@
 //! The records in a batch, and their encoding.
 
 use bytes::{Buf, BufMut, Bytes};
-// Numbers are protobuf varints, because most are small.
+// Numbers are encoded as protobuf varints, because most are small.
 use prost::encoding::{decode_varint, encode_varint};
 
 /// One Raft log entry. The WAL does not interpret `kind` and `context`.

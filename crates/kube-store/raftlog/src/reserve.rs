@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FallocateFlags, fallocate};
 
-/// The size of a WAL segment.
+/// Each reserved file has the size of a WAL segment.
 const FILE_BYTES: u32 = 16 << 20;
 const FILES: u32 = 4;
 /// Freed space is allocated in steps of this size, because an allocation that does not fit may get nothing.
 const STEP_BYTES: u64 = 256 << 10;
 /// The checkpoint writes neighboring pages out of order, within about this distance.
 const WINDOW_BYTES: u64 = 2 << 20;
-/// The reserve is refilled only while this much stays free.
+/// The reserve is refilled only if this much disk space stays free afterward.
 const KEPT_FREE_BYTES: u64 = 64 << 20;
 
 fn files(dir: &Path) -> impl Iterator<Item = PathBuf> {
@@ -101,7 +101,7 @@ pub fn is_exhausted(dir: &Path) -> bool {
     let Ok(disk) = nix::sys::statvfs::statvfs(dir) else { return false };
     // Root may use the blocks that ext4 reserves, except for up to 16 MiB.
     let blocks = if nix::unistd::geteuid().is_root() { disk.blocks_free() } else { disk.blocks_available() };
-    // A `tmp` file is a spare that is being filled.
+    // A `tmp` file is a spare segment that is still being filled with zeros.
     let is_unused = |path: PathBuf| {
         path.extension().is_some_and(|end| end == "reserve" || end == "spare" || end == "tmp") && is_allocated(&path)
     };

@@ -10,9 +10,7 @@ use bytes::Buf;
 /// The smallest unit that any disk writes atomically.
 const SECTOR: usize = 512;
 const CHECKSUM_BYTES: usize = 4;
-/// The payload bytes per sector.
 pub(crate) const PAYLOAD: usize = SECTOR - CHECKSUM_BYTES;
-/// CRC-32 of a payload of zeros.
 const CRC_OF_ZEROS: u32 = 0x0fbb_6d54;
 
 /// Returns a sector's checksum. It is zero for a payload of zeros, so that space that was never written is valid.
@@ -20,7 +18,6 @@ fn checksum_of(payload: &[u8]) -> [u8; CHECKSUM_BYTES] {
     (crc32fast::hash(payload) ^ CRC_OF_ZEROS).to_le_bytes()
 }
 
-/// Returns the payload capacity of a file of this size.
 pub(crate) const fn capacity(bytes: usize) -> usize {
     bytes / SECTOR * PAYLOAD
 }

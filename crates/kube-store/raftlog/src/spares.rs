@@ -52,7 +52,7 @@ impl Spares {
         Ok(Spares { dir: dir.to_owned(), file_bytes, files, filling: None })
     }
 
-    /// Starts writing a spare file in the background, if there is none.
+    /// Starts writing a spare file, if there is none.
     pub fn prepare(&mut self, number: u64) {
         if self.files.is_empty() && self.filling.is_none() {
             let (dir, bytes) = (self.dir.clone(), self.file_bytes);

@@ -20,7 +20,6 @@ use crate::sector;
 /// The alignment for `O_DIRECT`, which is enough for any common disk.
 pub(crate) const BLOCK: u64 = 4096;
 const BLOCK_LEN: usize = 4096;
-/// The payload bytes per block.
 const BLOCK_PAYLOAD: usize = sector::capacity(BLOCK_LEN);
 
 /// Returns how large a buffer may stay after writing a frame of this size, so that it shrinks once a burst is over.

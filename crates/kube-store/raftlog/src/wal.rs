@@ -293,7 +293,7 @@ struct Replay {
     /// The last entry before the segment being read.
     after_index: u64,
     recovered: Recovered,
-    /// Whether no segment was read yet. Only the first may start at any index.
+    /// Whether no segment was read yet. Only the oldest segment may start at any log index.
     oldest: bool,
 }
 

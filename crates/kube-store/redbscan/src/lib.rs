@@ -28,13 +28,13 @@ const RECOVERY_REQUIRED: u8 = 2;
 const TWO_PHASE_COMMIT: u8 = 4;
 /// The type of a table that is not a multimap.
 const NORMAL_TABLE: u8 = 3;
-/// Adjacent pages that are read at once. They should stay in the CPU's cache.
+/// The most adjacent pages that are read at once. It is small enough that they stay in the CPU's cache.
 const MAX_RUN: usize = 32;
 
 /// Fills a buffer from an offset of the file.
 pub type ReadAt<'a> = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Sync + 'a;
 
-/// Returns the tables of a file by name. Everything but their leaves has been verified; [`Table::visit`] does the rest.
+/// Returns the tables of a file by name. All but their leaves are verified; [`Table::visit_leaves`] does the rest.
 /// The file must not change while they are in use.
 pub fn open<'a>(read: &'a ReadAt<'a>) -> Result<BTreeMap<String, Table<'a>>, Error> {
     let mut header = [0; HEADER_BYTES + 2 * SLOT_BYTES];
@@ -83,7 +83,7 @@ impl<'a> File<'a> {
         definitions.into_iter().map(|(name, definition)| Ok((name, self.table(&definition)?))).collect()
     }
 
-    /// A definition has a type and a length. Then come the root, the key width and the value width, each after a flag.
+    /// Parses a table definition: its type and length, and then the root, key width and value width, each after a flag.
     fn table(self, definition: &[u8]) -> Result<Table<'a>, Error> {
         if definition.first() != Some(&NORMAL_TABLE) {
             return Err(Error::Unsupported);

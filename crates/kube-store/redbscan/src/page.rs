@@ -8,7 +8,8 @@ pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 pub(crate) const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 
-/// The sizes of a table's keys and values, where fixed. Otherwise each page lists where they end, in four bytes each.
+/// The sizes of a table's keys and values, if they are fixed. For variable sizes, each page lists the end offset of
+/// every key or value, in four bytes each.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Widths {
     pub key: Option<usize>,

@@ -80,7 +80,7 @@ impl Authenticator {
         let verified = self.run_bcrypt(move || bcrypt::verify(password, &hash)).await?;
         if fits && verified.unwrap_or(false) { Ok(()) } else { Err(Error::Failed.into()) }
     }
-    /// Runs `hashing` on a blocking thread, at most [`MAX_HASHES`] at a time.
+    /// Runs `hashing` on a blocking thread, at most [`MAX_CONCURRENT_HASHES`] at a time.
     async fn run_bcrypt<T: Send + 'static>(&self, hashing: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
         let permit = self.hash_permits.clone().acquire_owned().await.map_err(|_| RequestError::Stopped)?;
         let done = tokio::task::spawn_blocking(move || {

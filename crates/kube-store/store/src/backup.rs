@@ -37,7 +37,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `head`, from [`State::head`], and `records` must be of the same revision.
+    /// `head`, from [`State::checkpoint_header`], and `records` must be of the same revision.
     pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
         let mut buckets = vec![Bucket { name: "key", entries: Box::new(Records(records)) }];
         buckets.extend(small_buckets(head).map(|(name, mut entries)| {
@@ -159,7 +159,7 @@ fn state(database: &Database) -> Result<State> {
     let records: Vec<(Revision, KeyValue)> = records.collect::<Result<_>>()?;
     let newest = records.last().map_or(0, |(revision, _)| revision.main);
     let head = kvraft::Head {
-        // At the index of a new cluster, the restored log would be mistaken for a new cluster's.
+        // Keep the index above that of a new cluster's log, or the restored log would be mistaken for a new one.
         applied_index: number("consistent_index").max(BOOTSTRAP_ENTRY.index + 1),
         applied_term: number("term").max(BOOTSTRAP_ENTRY.term),
         revision: newest.max(compacted).max(mvcc::Store::default().revision()),

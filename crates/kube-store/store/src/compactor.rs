@@ -16,7 +16,7 @@ use crate::shared::SharedState;
 /// The interval of compactions in `revision` mode, as in etcd.
 const REVISION_INTERVAL: Duration = Duration::from_secs(300);
 /// In `periodic` mode, the interval of compactions is the retention, up to this limit. The revision is sampled
-/// [`SAMPLES`] times per interval. etcd does the same.
+/// [`SAMPLES_PER_INTERVAL`] times per interval. etcd does the same.
 const MAX_INTERVAL: Duration = Duration::from_secs(3_600);
 const SAMPLES: u32 = 10;
 

@@ -377,7 +377,7 @@ impl Settings {
         };
         let clients = endpoints("listen-client-urls", &self.listen_client_urls, tls.is_some(), "")?;
         ensure!(!clients.is_empty(), "--listen-client-urls must contain at least one URL");
-        // Otherwise the default URL would be advertised, on which this member does not listen.
+        // Without this check, the member would advertise the default URL although it does not listen on it.
         let known = self.advertise_client_urls.is_some() || self.listen_client_urls == DEFAULT_CLIENT_URL;
         ensure!(known, "--advertise-client-urls is required when --listen-client-urls is set explicitly");
         let advertised = self.advertise_client_urls.as_deref().unwrap_or(DEFAULT_CLIENT_URL);

@@ -95,7 +95,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     };
     let (mut wal, mut recovered) = Wal::open(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
-        // This is valid only after a crash between installing a snapshot's checkpoint and resetting the log.
+        // The WAL may end before the checkpoint only after a crash between saving a snapshot and resetting the WAL.
         ensure!(
             checkpoint.is_installed()?,
             "the WAL in {} is corrupt: it ends at entry {}, but the checkpoint is at entry {}. To recover, remove the \
@@ -285,7 +285,7 @@ fn bootstrap(config: &Config, origin: &[u8]) -> Bootstrap {
         let mut peer_ur_ls = urls.clone();
         peer_ur_ls.sort();
         let id = members::id(&[peer_ur_ls.concat().as_bytes(), config.cluster_token.as_bytes(), origin]);
-        // A member gets its name when it starts and publishes it. The only member of a cluster has it at once.
+        // A member's name is normally recorded when it starts and publishes it. A sole member is named at once.
         let alone = config.initial_cluster.len() == 1;
         let name = if alone { name.clone() } else { String::new() };
         let client_ur_ls = if alone { config.advertise_client_urls.clone() } else { Vec::new() };

@@ -51,7 +51,7 @@ pub async fn run(dirs: [PathBuf; 2]) -> Infallible {
                     tracing::warn!(%error, dir = %dir.display(), "failed to reserve disk space");
                 }
             };
-            // A panic is logged where it happens.
+            // The result is ignored, because a panic has already been logged.
             let _ = tokio::task::spawn_blocking(refill).await;
         }
         tokio::time::sleep(INTERVAL).await;

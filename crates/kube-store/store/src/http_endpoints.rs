@@ -45,7 +45,7 @@ pub fn probe_before_health_checks(health: &Health, shared: &Arc<SharedState>, no
         let reads = matches!(path, "/health" | "/readyz") && !has_parameter(query, ("serializable", "true"));
         let (shared, node) = (shared.clone(), node.clone());
         Box::pin(async move {
-            // Without a leader, the check fails anyway.
+            // Skip the read if there is no leader, because the health check then fails anyway.
             if reads && shared.status.leader() != 0 {
                 shared.status.set_readable(node.read_index().await.is_ok());
             }
@@ -70,7 +70,7 @@ fn unhealthy_reason(shared: &SharedState, query: &str) -> Option<&'static str> {
     if !shared.status.is_readable() && !serializable {
         return Some("QGET ERROR:etcdserver: request timed out");
     }
-    // The read does not detect a stalled disk, which blocks only writes.
+    // The health check's linearizable read does not detect a stalled disk, which blocks only writes.
     if !serializable && shared.metrics.stalled_disk().is_some() {
         return Some("DISK HANGS");
     }

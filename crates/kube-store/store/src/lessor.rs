@@ -9,7 +9,7 @@
 //! - A membership change invalidates the confirmation, because it changes the quorum: [`Lessor::invalidate_confirmations`].
 //! - A leadership transfer bypasses the refusal to vote, so it disables reuse for the term: [`Lessor::disable_confirmation_reuse`].
 //! - The confirmation is not reused while committed entries, which may revoke the lease, are unapplied:
-//!   [`Lessor::set_behind`].
+//!   [`Lessor::set_has_unapplied`].
 //!
 //! The argument assumes that the leader's clock keeps running. See "Lease renewal" in `docs/design/store.md`.
 
@@ -144,7 +144,7 @@ impl Lessor {
         if let Some(LeaderState { expiry, .. }) = self.leading.lock().as_mut() {
             let before = expiry.next_deadline_ms();
             expiry.renew(id, ttl_seconds, now);
-            // Only an earlier deadline needs a wake-up, because [`Lessor::expired`] checks again after each sleep.
+            // Only an earlier deadline needs a wake-up, because `wait_for_expired` checks again after each sleep.
             if before.is_none_or(|before| expiry.next_deadline_ms() < Some(before)) {
                 self.changed.notify_one();
             }
@@ -189,7 +189,7 @@ impl Lessor {
         leading.as_ref().map(|leading| leading.expiry.expired(now, MAX_REVOKED_PER_ROUND)).unwrap_or_default()
     }
 
-    /// Waits until some leases have expired, and returns them. They are returned again until they are revoked.
+    /// Returns the expired leases once there are any. They are returned again until they are revoked.
     pub async fn expired(&self) -> Vec<i64> {
         loop {
             let changed = self.changed.notified();

@@ -10,7 +10,7 @@ use crate::error::RequestError;
 use crate::pb::kvraft::{ConfChange, MemberChange, conf_change, member_change::Kind};
 use crate::state::State;
 
-/// etcd's limit. Each learner costs the leader a snapshot.
+/// etcd has the same limit, because the leader must send a snapshot to each learner.
 const MAX_LEARNERS: usize = 1;
 
 /// Derives an ID from a hash of `parts`. It is never zero, which Raft uses for "no member".
@@ -20,7 +20,6 @@ pub fn id(parts: &[&[u8]]) -> u64 {
     u64::from_be_bytes(*first).max(1)
 }
 
-/// Returns the single steps of a change.
 fn steps(change: &MemberChange) -> impl Iterator<Item = &MemberChange> {
     std::iter::once(change).chain(&change.and)
 }
@@ -40,7 +39,6 @@ pub fn conf_change(change: &MemberChange) -> ConfChange {
     ConfChange { changes: steps(change).map(single).collect(), ..ConfChange::default() }
 }
 
-/// Returns whether a change removes the member `id`.
 pub fn removes(change: &MemberChange, id: u64) -> bool {
     steps(change).any(|step| step.kind() == Kind::Remove && step.member.as_ref().is_some_and(|m| m.id == id))
 }

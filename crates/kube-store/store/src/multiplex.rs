@@ -8,7 +8,7 @@
 //! - A call's work on this task takes about as long as receiving or sending its bytes. Longer work uses [`run_in_task`].
 //! - The calls and the connection wake each other without involving the runtime, which would wake another thread
 //!   needlessly.
-//! - The task yields after [`MAX_ROUNDS`] rounds.
+//! - The task yields after [`MAX_POLL_ROUNDS`] rounds.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, resume_unwind};

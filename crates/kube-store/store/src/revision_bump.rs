@@ -29,7 +29,7 @@ pub async fn run(context: &Context) -> Result<()> {
         match context.node.propose(Principal::Member.attach_to(Op::BumpRevision(revision))).await {
             Ok(_) => {
                 tracing::info!(from = current, to = revision, "bumped the revision and compacted all history");
-                // Earlier releases cannot apply this entry, but they skip what a checkpoint includes.
+                // Earlier releases cannot apply this entry. Once it is in a checkpoint, they never have to replay it.
                 return context.node.checkpoint().await.context("failed to save the bumped revision");
             }
             Err(error) => tracing::warn!(%error, "failed to bump the revision; retrying"),

@@ -34,7 +34,7 @@ fn record((at, kv): &(Revision, Record)) -> kvraft::Record {
 }
 
 impl Writer {
-    /// `head`, from [`State::head`], and `records` must be of the same revision.
+    /// `head`, from [`State::checkpoint_header`], and `records` must be of the same revision.
     pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
         let mut buf = BytesMut::new();
         head.encode_length_delimited(&mut buf).expect("a growing buffer has room");

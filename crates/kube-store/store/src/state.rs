@@ -15,8 +15,8 @@ use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, command::Op};
 
-/// A shorter lease could not be renewed across a leader change. This is etcd's minimum with its default election
-/// timeout.
+/// A lease with a shorter TTL could not be renewed in time across a leader change. This is etcd's minimum with its
+/// default election timeout.
 const MIN_LEASE_TTL_SECONDS: i64 = 2;
 
 /// The log of a new cluster starts after this entry. A joining member, whose log is empty, is therefore always sent a
@@ -143,7 +143,7 @@ impl State {
             Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Compaction(_) => true,
             Op::LeaseGrant(_) | Op::LeaseRevoke(_) => true,
             Op::Alarm(_) | Op::Auth(_) | Op::MemberUpdate(_) | Op::MemberChange(_) => false,
-            // A member that cannot apply these does not start, so the alarm could not be disarmed.
+            // A member needs these to start, and without a running member the alarm could not be cleared.
             Op::Publish(_) | Op::BumpRevision(_) | Op::Attributed(_) => false,
         };
         if writes && self.has_alarm(pb::AlarmType::Corrupt) { Err(RequestError::Corrupt) } else { Ok(()) }

@@ -39,7 +39,6 @@ impl WakeFlag {
         Context::from_waker(&self.waker)
     }
 
-    /// Stops forwarding wake-ups to the task.
     pub fn stop_forwarding(&self) {
         self.flag.task.take();
     }

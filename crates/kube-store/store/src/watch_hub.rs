@@ -38,7 +38,7 @@ impl Stream {
         }
     }
 
-    /// Returns true if no watch of the stream was marked before, in which case the caller must wake the stream.
+    /// Returns true if the stream had no unread events before, in which case the caller must wake it.
     fn set_mark(&self, watch: i64, revision: i64) -> bool {
         let mut marked = self.marked.lock();
         let first = marked.is_empty();
@@ -118,8 +118,8 @@ impl WatchHub {
         self.watchers.fetch_sub(1, Relaxed);
     }
 
-    /// Marks the watches that the transactions affect, and returns their streams for the caller to wake. Called in log
-    /// order, after the changes were applied to the state.
+    /// Marks the affected watches as having unread events, and returns their streams for the caller to wake. Called in
+    /// log order, after the changes were applied to the state.
     pub fn publish(&self, transactions: &[Transaction], revision: i64) -> PendingWakeups {
         let registry = self.registry.lock();
         let events = transactions.iter().flat_map(|t| t.events().iter().map(|event| (&event.kv.key, t.revision())));
@@ -138,12 +138,11 @@ impl WatchHub {
         PendingWakeups(wakeups).wake();
     }
 
-    /// Returns the revision up to which all affected watches have been marked.
+    /// Returns the revision up to which all affected watches have been notified.
     pub fn published(&self) -> i64 {
         self.published.load(Acquire)
     }
 
-    /// Waits for a permit to scan a part of the history.
     pub async fn scan_permit(&self) -> SemaphorePermit<'_> {
         self.scan_permits.acquire().await.expect("it is never closed")
     }
@@ -165,13 +164,13 @@ impl WatchHub {
     }
 }
 
-/// Marks the watchers, and returns the streams that must be woken.
+/// Returns the streams that must be woken.
 fn mark<'a>(watchers: impl Iterator<Item = (&'a Watcher, i64)>) -> Vec<Arc<Stream>> {
     let wakeups = watchers.filter(|(watcher, revision)| watcher.stream.set_mark(watcher.watch, *revision));
     wakeups.map(|(watcher, _)| watcher.stream.clone()).collect()
 }
 
-/// Streams that have new marks and have not been woken yet.
+/// Streams that have new unread events and have not been woken yet.
 #[must_use = "the streams are not woken until `wake` is called"]
 pub struct PendingWakeups(Vec<Arc<Stream>>);
 

@@ -26,7 +26,6 @@ pub struct WriteCoalescer<T> {
     inner: T,
     traffic: Traffic,
     buffer: BytesMut,
-    /// A flush was requested and deferred.
     is_flush_deferred: bool,
 }
 
@@ -35,7 +34,6 @@ impl<T: AsyncWrite + Unpin> WriteCoalescer<T> {
         WriteCoalescer { inner, traffic, buffer: BytesMut::new(), is_flush_deferred: false }
     }
 
-    /// Writes and flushes the buffer.
     fn flush_buffer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.buffer.is_empty() {
             let written = ready!(Pin::new(&mut self.inner).poll_write(cx, &self.buffer))?;

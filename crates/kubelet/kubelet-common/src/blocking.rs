@@ -8,7 +8,7 @@ thread_local! {
     static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Like [`tokio::task::spawn_blocking`], unless this thread has called [`simulate`].
+/// Like [`tokio::task::spawn_blocking`], unless this thread has called [`use_simulated_threads`].
 pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if IS_SIMULATED.get() { tokio::spawn(async move { work() }) } else { tokio::task::spawn_blocking(work) }
 }

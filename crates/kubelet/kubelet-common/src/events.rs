@@ -48,7 +48,7 @@ impl Events {
         self.record(&object, Some(name), kind, reason, message);
     }
 
-    /// Logs a failure of a container that has no Event, in the format and at the rate of those that have one.
+    /// Logs a container failure for which no Event is recorded, with the same format and rate limit as logged Events.
     pub fn log_failure(&self, pod: &Pod, container: &str, reason: &str, message: &str) {
         self.log(&reference(pod), Some(container), Type::Warning, reason, message);
     }
@@ -65,7 +65,8 @@ impl Events {
 
     fn log(&self, object: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
         let [name, uid] = [&object.name, &object.uid].map(|field| field.as_deref().unwrap_or_default());
-        // The first word separates failures that share a reason, such as liveness and readiness probes.
+        // The message's first word is part of the rate limit key. It separates failures that share a reason, such as
+        // those of liveness and readiness probes.
         let topic = message.split(' ').next().unwrap_or_default();
         let subject = format!("{uid}/{}/{reason}/{topic:.32}", container.unwrap_or_default());
         let Some(skipped) = self.limiter.lock().admit(subject, Instant::now()) else { return };

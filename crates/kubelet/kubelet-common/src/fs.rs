@@ -7,7 +7,7 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-/// Opens a file for reading without blocking. A normal open waits 45 s if a container holds a lease on the file.
+/// Opens a file for reading without blocking. A normal open waits 45 s if a container holds an `fcntl` lease on it.
 pub fn open_nonblocking(path: &Path) -> io::Result<File> {
     nonblocking_options().read(true).open(path)
 }

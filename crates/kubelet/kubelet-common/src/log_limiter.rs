@@ -28,7 +28,7 @@ impl LogLimiter {
         if self.0.len() >= MAX_SUBJECTS {
             self.0.retain(|_, entry| is_recent(entry));
         }
-        // Subjects that do not fit are still bound by the daemon's limit per log statement.
+        // A full table tracks no new subject, but the daemon's rate limit per log statement still applies.
         if self.0.len() < MAX_SUBJECTS {
             self.0.insert(subject, Subject { logged_at: now, skipped: 0 });
         }

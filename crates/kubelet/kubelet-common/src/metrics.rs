@@ -218,7 +218,7 @@ impl Metrics {
             }),
             evictions: SingleLabelFamily::default(),
             terminations: Family::default(),
-            // With container events, relists are 30 s apart.
+            // The extra buckets are needed because relists are 30 s apart when the runtime sends container events.
             relist_intervals: Histogram::new(DEFAULT_BUCKETS.into_iter().chain([30.0, 35.0, 60.0])),
             last_relist: Arc::default(),
         };

@@ -48,7 +48,7 @@ impl<K> Drop for WatchedObject<K> {
 
 type Table<K> = Arc<Mutex<HashMap<Key, WatchedObject<K>>>>;
 
-/// Cheap to clone.
+/// The cache of ConfigMaps and Secrets. Clones share its contents.
 #[derive(Clone)]
 pub struct ObjectCache {
     api: Option<kube::Client>,
@@ -67,7 +67,7 @@ impl ObjectCache {
         self.changes.subscribe()
     }
 
-    /// `None` when there is no such object.
+    /// Returns the ConfigMap, or `None` if it does not exist.
     pub async fn config_map(&self, namespace: &str, name: &str) -> kube::Result<Option<Arc<ConfigMap>>> {
         self.read(&self.config_maps, Kind::ConfigMap, Key::new(namespace, name)).await
     }

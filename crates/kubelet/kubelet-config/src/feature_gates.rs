@@ -4,7 +4,7 @@ use daemon::gates::Gates;
 
 use crate::fields::KubeletConfiguration;
 
-/// Removes the feature gates that cannot be honored, and adds them to `ignored`. Fails if one of them was to restrict access.
+/// Moves the unsupported feature gates to `ignored`. Fails if ignoring one of them would weaken security.
 pub fn remove_unsupported(config: &mut KubeletConfiguration, ignored: &mut Vec<String>) -> anyhow::Result<()> {
     for (name, enabled) in config.feature_gates.clone() {
         let Err(reason) = Gates::kubernetes(&format!("{name}={enabled}"), &[]) else { continue };

@@ -22,7 +22,7 @@ const PATHS: [&str; 6] = [
     "/authentication/x509/clientCAFile",
 ];
 
-/// Numeric fields with a non-zero default, which 0 selects in a file.
+/// Numeric fields for which 0 in a configuration file selects a non-zero default.
 const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "port"];
 
 #[derive(Default)]
@@ -33,7 +33,6 @@ struct Layers {
     refused: BTreeMap<String, anyhow::Error>,
 }
 
-/// The result of all layers.
 pub struct Merged {
     pub config: KubeletConfiguration,
     /// The fields that were given but are ignored.
@@ -58,7 +57,6 @@ pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<Merged> 
     finish(all, flags)
 }
 
-/// Applies the flags to the layers from files.
 fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
     for (flag, path, syntax, _) in FLAGS {
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };

@@ -13,7 +13,7 @@ pub(crate) enum ValueSyntax {
     Number,
     Switch,
     List,
-    /// Key and value pairs, with this separator.
+    /// A list of key-value pairs, in which this character separates each key from its value.
     Pairs(char),
     /// Named booleans, which are merged with those of the files.
     Switches,

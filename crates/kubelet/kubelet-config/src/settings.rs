@@ -45,7 +45,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns whether a gate is on, in `featureGates` or by default in the emulated version.
+    /// Returns whether a gate is enabled, in `featureGates` or by default in the emulated version.
     pub fn is_on(&self, gate: Gate) -> bool {
         self.config.feature_gates.get(gate.name()) == Some(&true)
     }
@@ -107,7 +107,7 @@ impl Settings {
         }
         config.register_with_taints.clone_from(&taints);
         ensure!(flags.node_ip.len() <= 2, "--node-ip: specify at most one IPv4 and one IPv6 address");
-        // Scripts pass the flag with a variable that may be empty.
+        // Empty values are skipped, because scripts pass `--node-ip` with a variable that may be unset.
         let named = flags.node_ip.iter().filter(|text| !text.is_empty());
         let node_ips =
             named.map(|text| text.parse().with_context(|| format!("--node-ip={text}"))).collect::<Result<_, _>>()?;
@@ -283,7 +283,7 @@ fn parse_labels(pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
     pairs.iter().filter(|pair| !pair.is_empty()).map(split).collect()
 }
 
-/// `key=value:effect` or `key:effect`.
+/// Parses `key=value:effect` or `key:effect`.
 fn parse_taint(text: &str) -> anyhow::Result<Taint> {
     let invalid = || format!("--register-with-taints: {text:?} must have the form key=value:effect or key:effect");
     let (pair, effect) = text.rsplit_once(':').with_context(invalid)?;

@@ -88,7 +88,7 @@ impl CpuManager {
         }))
     }
 
-    /// The CPUs that can be assigned exclusively.
+    /// Returns the CPUs that can be assigned exclusively.
     pub(crate) fn allocatable(&self) -> Set {
         self.layout.cores.keys().filter(|cpu| !self.reserved.contains(cpu)).copied().collect()
     }
@@ -112,8 +112,8 @@ fn assigned_cpus(settings: &Settings) -> Set {
     assignments.into_iter().flat_map(|of| of.0.into_values().flatten()).collect()
 }
 
-/// Returns the CPUs of containers without exclusive ones. A CPU that was assigned before it was reserved stays exclusive.
-/// An empty cpuset would mean all CPUs, so even a strict reservation is shared when nothing else is left.
+/// Returns the CPUs that containers without exclusive CPUs share. A CPU that was assigned before it was reserved stays
+/// exclusive. If nothing else is left, even strictly reserved CPUs are shared, because an empty cpuset means all CPUs.
 fn shared_pool(allocatable: &Set, reserved: &Set, assigned: &Set, strict: bool) -> Set {
     let free = allocatable - assigned;
     let pool = if strict && !free.is_empty() { free } else { &free | &(reserved - assigned) };
@@ -137,7 +137,7 @@ pub(crate) fn count(container: &Container) -> usize {
 pub(crate) struct Transaction<'a> {
     manager: &'a CpuManager,
     free: Set,
-    /// The CPUs of earlier init containers.
+    /// The CPUs of the pod's earlier init containers, which later containers can reuse.
     reusable: Set,
     assigned: BTreeMap<String, Set>,
     _lock: OwnedMutexGuard<()>,

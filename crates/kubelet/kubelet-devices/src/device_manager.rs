@@ -99,7 +99,7 @@ struct DevicePool {
     plugin: Option<Arc<Plugin>>,
     locations: BTreeMap<String, Mask>,
     free: Vec<String>,
-    /// The devices of earlier init containers.
+    /// The devices of the pod's earlier init containers, which later containers can reuse.
     reusable: Vec<String>,
 }
 

@@ -50,7 +50,8 @@ fn needs_pinning(settings: &Settings, pod: &Pod) -> bool {
         && pod_level.flat_map(|resources| resources.requests.iter().chain(&resources.limits)).all(BTreeMap::is_empty)
 }
 
-/// Subtracts `reservedMemory`, which must add up to what node allocatable leaves out. Empty under the `None` policy.
+/// Returns each NUMA node's memory minus `reservedMemory`, or nothing under the `None` policy. The reservations must
+/// add up to the difference between the node's capacity and its allocatable memory.
 pub(crate) fn capacity(settings: &Settings, nodes: &BTreeMap<u32, Node>) -> anyhow::Result<Capacity> {
     if !is_enabled(settings) {
         return Ok(Capacity::new());
@@ -81,7 +82,7 @@ pub(crate) fn capacity(settings: &Settings, nodes: &BTreeMap<u32, Node>) -> anyh
     Ok(capacity)
 }
 
-/// A request defaults to its limit.
+/// Returns a container's memory and huge page requests. A missing request defaults to the limit.
 fn request(container: &Container) -> Amounts {
     let lists = container.resources.iter().flat_map(|resources| resources.limits.iter().chain(&resources.requests));
     let memory = lists.flatten().filter(|(name, _)| *name == MEMORY || name.starts_with(HUGE_PAGES));

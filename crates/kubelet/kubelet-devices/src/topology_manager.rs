@@ -22,7 +22,7 @@ dependencies! {
 
 pub(crate) const AFFINITY_ERROR: &str = "TopologyAffinityError";
 pub(crate) const SMT_ERROR: &str = "SMTAlignmentError";
-/// Hints enumerate all subsets of the NUMA nodes.
+/// The number is limited because topology hints enumerate all subsets of the NUMA nodes.
 const MAX_NUMA_NODES: usize = 16;
 
 /// An event reason and message.

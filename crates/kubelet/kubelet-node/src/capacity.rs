@@ -48,7 +48,7 @@ pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     Ok(Machine { ips, capacity, enforced, allocatable, memory_bytes })
 }
 
-/// Returns the capacity minus `kubeReserved` and `systemReserved`.
+/// Subtracts `kubeReserved` and `systemReserved`.
 fn enforced(capacity: &ResourceList, settings: &Settings) -> anyhow::Result<ResourceList> {
     let reserved = |name: &str| -> i64 {
         [&settings.config.kube_reserved, &settings.config.system_reserved]
@@ -60,7 +60,7 @@ fn enforced(capacity: &ResourceList, settings: &Settings) -> anyhow::Result<Reso
     subtract(capacity, reserved, "kubeReserved and systemReserved")
 }
 
-/// Also subtracts the hard eviction thresholds, so that pods which use all of allocatable cause no node pressure.
+/// Subtracts the hard eviction thresholds from `enforced`, so that pods which use all of allocatable cause no pressure.
 fn allocatable(enforced: &ResourceList, capacity: &ResourceList, settings: &Settings) -> anyhow::Result<ResourceList> {
     let threshold = |name: &str| -> i64 {
         let signal = match name {

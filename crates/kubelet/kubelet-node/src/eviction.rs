@@ -53,7 +53,7 @@ pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>) {
             let (_, mut all) = pressure::observe(&*deps).await;
             all.dedup_by_key(|crossed| crossed.signal);
             crossed_since.retain(|signal, _| all.iter().any(|crossed| crossed.signal == *signal));
-            // A shortage that no eviction can end may last, so the other signals are checked too.
+            // If no pod can be evicted for one signal, try the next, so that a lasting shortage hides no other.
             for crossed in all {
                 let since = *crossed_since.entry(crossed.signal).or_insert_with(SystemTime::now);
                 if reclaim(&*deps, &pods, crossed, since).await {
@@ -110,7 +110,7 @@ async fn enforce_storage_limits(deps: &dyn EvictionDeps, pods: &Pods) {
             volumes: subdirectory_sizes(deps.settings().pod_dir(uid).join("volumes/kubernetes.io~empty-dir")).await,
             containers: subdirectory_sizes(sandbox::log_dir(deps.settings(), &pod)).await,
         };
-        // No container can have this name, so the file counts only toward the pod's total.
+        // The hosts file is listed under a name that no container can have, so it counts only toward the pod's total.
         let hosts = deps.settings().pod_dir(uid).join("etc-hosts").metadata();
         usage.containers.insert("/etc/hosts".to_owned(), hosts.map_or(0, |found| found.blocks() * 512));
         for (container, bytes) in subdirectory_sizes(deps.settings().pod_dir(uid).join("containers")).await {

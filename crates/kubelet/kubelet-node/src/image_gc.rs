@@ -22,7 +22,7 @@ dependencies! {
     pub trait ImageGcDeps: HasCri + HasEvents + HasImageUsage + HasImages + HasSettings {}
 }
 
-/// The same interval as upstream's.
+/// How often image garbage collection runs, as upstream.
 const INTERVAL: Duration = Duration::from_secs(300);
 
 pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>) {

@@ -66,7 +66,7 @@ async fn renew(
     lease.metadata.name = Some(name.clone());
     lease.metadata.namespace = Some(NAMESPACE.into());
     if lease.metadata.owner_references.is_none() {
-        // The Lease is deleted with its Node.
+        // The owner reference makes the garbage collector delete the Lease with its Node.
         lease.metadata.owner_references = node.get().and_then(|node| Some(vec![node.owner_ref(&())?]));
     }
     let spec = lease.spec.get_or_insert_with(LeaseSpec::default);

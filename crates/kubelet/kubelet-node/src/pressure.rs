@@ -45,7 +45,7 @@ impl DiskConsumers {
         Self::on_devices(signal, device(&settings.root_dir), layers, images)
     }
 
-    /// Takes device numbers. An unknown device counts as the node's.
+    /// Decides by the device number of each filesystem. One whose device is unknown counts as being on nodefs.
     fn on_devices(signal: Signal, node: Option<u64>, layers: Option<u64>, images: Option<u64>) -> Self {
         let (layers, images) = (layers.or(node), images.or(node));
         let full = if matches!(signal, Signal::ImagefsAvailable | Signal::ImagefsInodesFree) { images } else { node };
@@ -67,7 +67,6 @@ async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, SignalLevel> {
     levels
 }
 
-/// Returns the mount point of the runtime's image filesystem.
 async fn image_path(cri: &cri::Client) -> Option<PathBuf> {
     let info = cri.image_fs_info(ImageFsInfoRequest {}).await.ok()?;
     Some(info.image_filesystems.first()?.fs_id.as_ref()?.mountpoint.clone().into())

@@ -76,7 +76,7 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
 
 /// Shortens the periods to end before logind stops waiting, after `delay` seconds.
 ///
-/// Higher priorities are served first, but leave half of the remaining time to lower ones that need it.
+/// Higher priorities get their time first, but each leaves half of the remaining time to lower ones that need it.
 fn fit_to_delay(periods: &[Period], delay: u64) -> Vec<Period> {
     let mut fitted = periods.to_vec();
     let mut wanted: u64 = periods.iter().map(|period| u64::from(period.shutdown_grace_period_seconds)).sum();

@@ -15,7 +15,6 @@ use podsync::eviction::Pressure;
 
 use crate::capacity;
 
-/// Names reported per image.
 const MAX_NAMES: usize = 5;
 /// The node's declared features, sorted. The API server refuses pod updates that need any other.
 const FEATURES: [&str; 4] = [
@@ -78,8 +77,7 @@ pub fn build(
 
 type Amounts = BTreeMap<String, Quantity>;
 
-/// Returns capacity and allocatable. Extended resources that an administrator added to the capacity are fully
-/// allocatable.
+/// Extended resources that an administrator added to the capacity are fully allocatable.
 fn amounts(machine: &Machine, before: Option<&NodeStatus>, observed: &ObservedState) -> (Amounts, Amounts) {
     let (mut capacity, mut allocatable) = (machine.capacity.clone(), machine.allocatable.clone());
     let given = before.into_iter().flat_map(|status| status.capacity.iter().flatten());
@@ -99,15 +97,15 @@ pub(crate) fn removed_resources<'a>(old: &'a NodeStatus, new: &NodeStatus) -> Ve
     names.filter(|name| podsync::devices::is_extended_resource(name) && !is_kept(name)).collect()
 }
 
-/// Builds the status patch. Addresses are replaced as a whole, because they would merge by type, and two can have the
-/// same.
+/// Builds the status patch. The address list is replaced as a whole, because a merge would match addresses by type, and
+/// two can have the same type.
 pub fn patch(status: &NodeStatus) -> serde_json::Value {
     let mut patch = serde_json::json!({"status": status});
     if let Some(list) = patch.pointer_mut("/status/addresses").and_then(serde_json::Value::as_array_mut) {
         list.push(serde_json::json!({"$patch": "replace"}));
     }
     if status.node_info.as_ref().is_some_and(|info| info.swap.is_none()) {
-        // Removes the capacity after `swapoff`.
+        // A null removes the swap capacity from the Node's status after `swapoff`.
         patch["status"]["nodeInfo"]["swap"] = serde_json::Value::Null;
     }
     patch

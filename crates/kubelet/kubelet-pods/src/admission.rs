@@ -144,7 +144,6 @@ pub async fn preempt_for_static_pods(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pod
     }
 }
 
-/// Reads a pod's checkpointed allocation.
 pub(crate) fn read_allocation(settings: &Settings, uid: &str) -> Option<Allocation> {
     checkpoint::read(&settings.pod_dir(uid), CHECKPOINT_NAME)
 }

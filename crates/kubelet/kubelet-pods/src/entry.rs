@@ -80,7 +80,7 @@ pub struct PodEntry {
     pub log_readers: Arc<Semaphore>,
     /// Whether the pod was admitted. `None` until admission has run.
     pub is_admitted: Mutex<Option<bool>>,
-    /// Changed only under the admission lock, and only after it has been checkpointed.
+    /// The pod's allocated resources. They change only under the admission lock, and only after they are checkpointed.
     pub allocation: Mutex<Allocation>,
     /// The reason and the grace period in seconds, if the pod is being evicted.
     eviction: Mutex<Option<(Reason, i64)>>,

@@ -55,7 +55,7 @@ pub(crate) async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: imp
     let dirs = std::fs::read_dir(deps.settings().pods_dir()).into_iter().flatten().flatten();
     let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
     let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
-    // They are removed concurrently, so that one whose driver hangs does not delay releasing the others' devices and
+    // Orphans are removed concurrently, so that one whose driver hangs does not delay releasing the others' devices and
     // CPUs.
     let removals =
         orphans.iter().map(|uid| async move { (!remove_orphan(deps, pods, uid).await).then_some(uid.as_str()) });
@@ -86,7 +86,7 @@ async fn remove_orphan(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> b
         tracing::warn!(%error, pod = uid, "failed to remove orphaned pod");
         return false;
     }
-    // A manifest may have come back meanwhile.
+    // A static pod's manifest may have reappeared meanwhile, in which case the pod is no longer an orphan.
     if pods.get(uid).is_none()
         && let Err(error) = volume_manager::remove(deps, uid).await
     {

@@ -31,10 +31,10 @@ const MINIMUM_GRACE_SECONDS: i64 = 2;
 /// The pause after a stop that the runtime confirms but cannot record, as on a full disk. It prevents a busy retry
 /// loop.
 const UNRECORDED_STOP_PAUSE: Duration = Duration::from_secs(5);
-/// How often a stop checkpoints its remaining grace. A stop request that lasts this long has sent its signal.
+/// How often the remaining grace period is checkpointed. A stop request that has run this long has sent its signal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The grace period of a kill under way. Clones share it.
+/// The grace period of a container that is being stopped. Clones share it.
 #[derive(Clone)]
 pub(crate) struct GracePeriod {
     began: Instant,

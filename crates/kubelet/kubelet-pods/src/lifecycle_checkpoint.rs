@@ -68,8 +68,8 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// Returns the seconds of grace that are left. An outage before the signal uses none, because the container could
-    /// not shut down during it.
+    /// A kubelet outage before the stop signal does not count against the grace period, because the container could not
+    /// shut down during it.
     pub fn left(&self, now: Timestamp) -> i64 {
         let used = if self.step == Step::Wait { now.duration_since(self.counted_at).as_secs().max(0) } else { 0 };
         self.seconds.saturating_sub(used).max(0)
@@ -86,7 +86,7 @@ pub(crate) struct LifecycleStore {
 impl LifecycleStore {
     pub fn open(pod_dir: PathBuf, writer: Arc<CheckpointWriter>) -> Self {
         let mut state: LifecycleCheckpoint = checkpoint::read(&pod_dir, CHECKPOINT_NAME).unwrap_or_default();
-        // Sidecars that wait for their signal lose no grace to the outage either.
+        // Kubelet downtime does not count against the grace period of sidecars that await their stop signal.
         if let Some((since, _)) = &mut state.grace_period {
             *since = since.checked_add(clock::now().duration_since(state.saved_at)).unwrap_or(*since);
         }

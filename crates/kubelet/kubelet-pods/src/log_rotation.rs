@@ -26,7 +26,7 @@ const MIN_MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 /// How often sizes are read in one monitor interval, normally and after a log has grown fast.
 const CHECKS_PER_INTERVAL: u32 = 10;
 const FAST_CHECKS_PER_INTERVAL: u32 = 100;
-/// A log grows fast if it gains this fraction of its limit between two checks.
+/// A log counts as growing fast if it gains its size limit divided by this number between two checks.
 const FAST_GROWTH_DIVISOR: u64 = 10;
 /// The maximum number of logs that wait for compression. A log that is not queued is compressed after its next
 /// rotation.
@@ -110,14 +110,14 @@ fn running_logs(settings: &Settings, pods: &Pods, known: &BTreeMap<PathBuf, Log>
     logs
 }
 
-/// Restores the links to logs, and logs that were deleted.
+/// Recreates missing symlinks to logs, and has the runtime reopen logs that were deleted.
 async fn repair(settings: &Settings, cri: &cri::Client, logs: &BTreeMap<PathBuf, Log>) {
     log_links::remove_dangling(settings);
     for (path, log) in logs {
         if path.exists() {
             log_links::ensure(settings, &log.pod, &log.container, &log.id, log.restart_count);
         } else {
-            // Otherwise the runtime fills a file that nobody can read or rotate.
+            // Without reopening, the runtime keeps writing to a deleted file that nobody can read or rotate.
             let _ = cri.reopen_container_log(ReopenContainerLogRequest { container_id: log.id.clone() }).await;
         }
     }

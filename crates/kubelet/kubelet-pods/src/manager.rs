@@ -38,7 +38,8 @@ pub(crate) type Audit = Result<Arc<BTreeSet<String>>, String>;
 #[derive(Default)]
 pub(crate) struct NetworkState {
     cni_conf_dir: tokio::sync::OnceCell<PathBuf>,
-    /// How many audits have begun. An audit lists the node's pods in the API to find sandboxes that it has lost.
+    /// How many audits have begun. An audit lists the node's pods in the API, to find sandboxes that are unknown there
+    /// after a store restore.
     pub(crate) audits: AtomicU64,
     /// The number and outcome of the last audit. It is locked during an audit.
     pub(crate) last_audit: tokio::sync::Mutex<Option<(u64, Audit)>>,

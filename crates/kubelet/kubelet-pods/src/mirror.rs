@@ -29,7 +29,6 @@ fn mirrored_hash(pod: &Pod) -> Option<&String> {
     pod.metadata.annotations.as_ref()?.get(labels::CONFIG_MIRROR)
 }
 
-/// Builds the mirror pod of a static pod.
 fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod {
     let mut mirror = pod.clone();
     mirror.metadata.uid = None;
@@ -59,9 +58,9 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<PodEntry>) {
                 {
                     return;
                 }
-                // The new one is created when the watch reports this deletion.
+                // The new mirror pod is created when the watch reports this deletion.
                 Some(old) => status_manager::delete(deps.api(), old).await,
-                // This fails if the watch has not delivered the existing mirror pod yet, or the namespace is missing.
+                // Creation fails if the watch has not shown an existing mirror pod yet, or the namespace is missing.
                 None => {
                     let mirror = mirror_of(&desired.pod, deps.node().get().as_deref());
                     let api = Api::namespaced(client.clone(), spec::namespace(&mirror));

@@ -87,8 +87,8 @@ async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Sourc
         };
         tokio::time::sleep(pause).await;
         if pause == RELIST_INTERVAL {
-            // The runtime lacks this stream, and logs an error on every attempt. It has not been replaced as long as
-            // its other stream stays open.
+            // The runtime does not support this stream, and logs an error on every attempt. Retry only after its other
+            // stream has closed, because only then can the runtime have been replaced.
             streams.subscribe().wait_for(|open| *open == 0).await.map(drop).unwrap_or_default();
         }
     }
@@ -197,7 +197,7 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, relisted: &watch::Se
     }
 }
 
-/// Runs in its own loop, so that a CSI driver that hangs delays no other cleanup.
+/// Unstaging has its own loop, so that a CSI driver that hangs delays no other cleanup.
 async fn unstage(deps: &dyn PlegDeps) {
     let mut drivers = deps.plugins().changes();
     loop {
@@ -206,7 +206,7 @@ async fn unstage(deps: &dyn PlegDeps) {
     }
 }
 
-/// Runs housekeeping. It is separate from the relist, because it waits for drivers.
+/// Housekeeping is separate from the relist loop, because it waits for volume and device drivers.
 async fn sweep(deps: &dyn PlegDeps, pods: &Pods) {
     pods.wait_for_sources().await;
     loop {

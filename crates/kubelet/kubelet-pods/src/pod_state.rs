@@ -40,7 +40,7 @@ impl Checkpoint for PodState {
 /// termination removes that directory.
 #[derive(Deserialize, Serialize)]
 enum Termination {
-    /// The reason and the seconds of grace.
+    /// The reason for the eviction, and its grace period in seconds.
     Evicted(Reason, i64),
     /// A static pod, as JSON. The next kubelet finishes its removal before it starts the manifest again.
     Removed(String),
@@ -64,7 +64,7 @@ fn save<R: Checkpoint + Send + 'static>(settings: &Settings, entry: &PodEntry, n
 fn save_termination(settings: &Settings, entry: &PodEntry, record: Termination) {
     let (dir, uid) = (terminations(settings), entry.uid.clone());
     entry.checkpoints.write(Termination::FOLDER, move || {
-        // A static pod's spec can contain credentials.
+        // The directory is private, because the record holds a static pod's spec, which can contain credentials.
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.map_err(|error| format!("failed to create {}: {error}", dir.display()))?;
         checkpoint::write(&dir, &uid, &record)
@@ -90,7 +90,7 @@ pub fn save_eviction(settings: &Settings, entry: &PodEntry, why: &Reason, grace_
         save(settings, entry, CHECKPOINT_NAME, PodState::Evicted(why.clone(), grace_seconds));
         save_termination(settings, entry, Termination::Evicted(why.clone(), grace_seconds));
     } else if spec::containers(&pod).iter().any(|main| restart::policy(&pod, main) != RestartPolicy::Always) {
-        // Its stopped containers would otherwise count as finished.
+        // Without this record, the next kubelet would treat the stopped containers as finished and not restart them.
         save_removal(settings, entry);
     }
 }
@@ -147,7 +147,6 @@ pub fn discard(settings: &Settings, uid: &str) {
     discard_termination(settings, uid);
 }
 
-/// Removes the termination records of pods that are gone.
 pub fn sweep(settings: &Settings, is_gone: impl Fn(&str) -> bool) {
     let records = checkpoint::read_all::<Termination>(&terminations(settings));
     records.iter().filter(|(uid, _)| is_gone(uid)).for_each(|(uid, _)| discard_termination(settings, uid));

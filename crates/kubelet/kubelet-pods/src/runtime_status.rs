@@ -22,7 +22,7 @@ use crate::container::config::termination_file;
 use crate::resizer::ResizeCheckpoint;
 
 dependencies! {
-    /// Dependencies of [`Observer`].
+    /// Dependencies of [`PodRuntimeObserver`].
     pub trait ObserverDeps: HasCri + HasNode + HasSettings {}
 }
 
@@ -34,7 +34,7 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 /// Reads a pod's state from the runtime, and caches the parts that can no longer change.
 #[derive(Default)]
 pub(crate) struct Observer {
-    /// The last observation, until [`Observer::invalidate`] invalidates it.
+    /// The last observation, which is reused until [`PodRuntimeObserver::invalidate`] is called.
     last: Option<PodRuntime>,
     runtime_name: String,
     exited: BTreeMap<String, Container>,
@@ -71,7 +71,7 @@ impl Observer {
         self.last = None;
     }
 
-    /// The runtime's name, such as `cri-o`. It is known once [`Observer::observe`] has succeeded.
+    /// The runtime's name, such as `cri-o`. It is known once [`PodRuntimeObserver::observe`] has succeeded.
     pub(crate) fn runtime_name(&self) -> &str {
         &self.runtime_name
     }

@@ -18,7 +18,8 @@ use crate::manager::{Audit, Pods, key};
 use crate::runtime_status::addresses;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
-/// An orphan may also be a force-deleted pod whose process cannot be killed, which must not block the node for good.
+/// How long new sandboxes wait for an orphaned one to stop. It may belong to a force-deleted pod whose process cannot
+/// be killed, which must not block the node forever.
 const MAX_ORPHAN_WAIT: Duration = Duration::from_secs(300);
 
 /// Fails with the reason if a sandbox for `pod` must not be created yet.
@@ -54,14 +55,14 @@ pub(crate) async fn check(
         Some(entry) => Some(spec::name(&entry.desired().pod).to_owned()),
         None => find_orphan(cri, pods).await.map_err(|error| error.to_string())?,
     };
-    // The name stays out of the event, which users of another namespace can read.
+    // The blocking pod's name is only logged, because users of another namespace can read the event.
     blocker.map_or(Ok(()), |blocker| {
         tracing::info!(pod = spec::name(pod), blocker, "waiting for a sandbox that the API does not know to stop");
         Err("waiting for sandboxes that the API does not know to stop, because their IPs could be reused".to_owned())
     })
 }
 
-/// Marks the sandboxes that the API has lost. Concurrent callers share a list that began after their call.
+/// Marks the sandboxes that the API no longer knows. Concurrent callers share a pod list begun after their call.
 async fn audit(api: &kube::Client, node: &str, pods: &Pods) -> Audit {
     let state = &pods.network;
     let begun_before = state.audits.load(Ordering::SeqCst);

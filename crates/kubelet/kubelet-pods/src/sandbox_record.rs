@@ -19,11 +19,11 @@ const CHECKPOINT_NAME: &str = "pod";
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 enum State {
-    /// No status that describes the sandbox is known to be stored.
+    /// The API server has not yet confirmed a pod status that describes the sandbox.
     Unreported,
-    /// The API server has confirmed such a status.
+    /// The API server has confirmed a pod status that describes the sandbox.
     Reported,
-    /// The API has lost the sandbox, which must be replaced. This state is final.
+    /// The API no longer knows the sandbox, as after a store restore, so it must be replaced. This state is final.
     Stale,
 }
 

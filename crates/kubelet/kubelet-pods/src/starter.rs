@@ -34,7 +34,7 @@ use crate::runtime_status::sandbox_ips;
 use crate::{clock, hooks, sandbox_gate};
 
 dependencies! {
-    /// Dependencies of [`Starter`].
+    /// Dependencies of [`PodStarter`].
     pub trait StarterDeps: ContainerDeps + IsolationDeps + KillerDeps + VolumeDeps {}
 }
 
@@ -212,7 +212,7 @@ impl Starter {
     }
 
     async fn report(&self, update: Progress) {
-        // The worker outlives its job.
+        // The result is ignored, because the worker that receives the update outlives its job.
         let _ = self.progress.send(update).await;
     }
 

@@ -84,7 +84,7 @@ pub async fn write(api: Option<&kube::Client>, entry: &PodEntry, status: &PodSta
         return Ok(());
     }
     let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(&pod));
-    // The write would replace the evidence of a restore that the informer has not seen yet.
+    // Read the pod first, because writing its status would hide a store restore that the informer has not seen yet.
     if let Some(tracked) = entry.sandbox.get().filter(|_| !entry.sandbox.is_stale()) {
         let stored = api.get_opt(spec::name(&pod)).await?;
         if tracked.is_lost(&entry.desired().pod, stored.as_ref()) {
@@ -116,7 +116,7 @@ async fn send(api: &Api<Pod>, entry: &PodEntry, pod: &Pod, status: &PodStatus) -
             *entry.written.lock() = is_unchanged.then(|| (status.clone(), resource_version(&stored)));
             Ok(())
         }
-        // The same status would be refused again.
+        // An invalid status is not retried, because it would be refused again.
         Err(kube::Error::Api(refusal)) if refusal.code == 422 && !client::is_replaced(&refusal) => {
             tracing::warn!(pod = entry.uid, refusal.message, "API server rejected pod status as invalid");
             Ok(())
@@ -221,7 +221,7 @@ fn patch(pod: &Pod, status: &PodStatus) -> Value {
             }
         }
     }
-    // They are deleted even if the cached pod lacks them, because the informer may not have seen the last write yet.
+    // Finished resize conditions are deleted even if the cached pod lacks them, because the cache may be outdated.
     let finished = RESIZE_CONDITIONS.iter().filter(|condition| !has_condition(status, condition));
     let finished = finished.map(|condition| json!({"$patch": "delete", "type": condition}));
     if let Some(conditions) = body["conditions"].as_array_mut() {

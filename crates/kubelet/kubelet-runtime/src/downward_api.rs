@@ -20,7 +20,7 @@ fn subscript<'a>(path: &'a str, field: &str) -> Option<&'a str> {
     path.strip_prefix(field)?.strip_prefix("['")?.strip_suffix("']")
 }
 
-/// One `key="value"` line each, values quoted as Go does.
+/// Formats a map with one `key="value"` line per entry. Values are quoted as Go does.
 fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
     let quoted =
         |(key, value): (&String, &String)| format!("{key}=\"{}\"", value.chars().map(escaped).collect::<String>());

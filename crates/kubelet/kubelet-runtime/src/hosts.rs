@@ -9,7 +9,7 @@ use kubelet_common::fs::{nonblocking_options, open_nonblocking};
 
 const LOOPBACK: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n";
 
-/// Longest label a host name may have.
+/// The maximum length of one label of a host name.
 const MAX_HOSTNAME: usize = 63;
 
 /// The pod's host name and, with a subdomain, its domain.
@@ -58,7 +58,7 @@ pub fn write(path: &Path, text: &str) -> std::io::Result<()> {
     let _ = open_nonblocking(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
     if found != text.as_bytes() {
         match nonblocking_options().write(true).create(true).truncate(true).open(path) {
-            // A container holds a lease on the file, so it keeps the old contents.
+            // A container holds an `fcntl` lease on the file, so the file keeps its old contents.
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
             file => file?.write_all(text.as_bytes())?,
         }

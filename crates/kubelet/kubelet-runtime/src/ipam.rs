@@ -15,11 +15,11 @@ const LOCAL_PLUGINS: [&str; 5] = ["flannel", "cilium-cni", "aws-cni", "weave-net
 /// Where a CNI plugin records its address allocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Ipam {
-    /// Outside the API, so a restore leaves them alone.
+    /// The allocations are stored outside the API, so a store restore does not affect them.
     Local,
-    /// In the API, by Calico.
+    /// Calico stores the allocations in the API.
     Calico,
-    /// Possibly in the API. Unknown plugins count as this, because a needless restart is the lesser harm.
+    /// The allocations may be in the API. Unknown plugins get this, because a needless restart is the lesser harm.
     Other,
 }
 
@@ -47,7 +47,7 @@ fn classify(config: &Value) -> Option<Ipam> {
         (_, ipam) if LOCAL_IPAM.contains(&ipam) => Some(Ipam::Local),
         (plugin, "") if LOCAL_PLUGINS.contains(&plugin) => Some(Ipam::Local),
         ("calico", "calico-ipam") if config["datastore_type"] == "kubernetes" => Some(Ipam::Calico),
-        // Calico has an etcd of its own.
+        // Here Calico stores its allocations in its own etcd, and not in the API.
         ("calico", "calico-ipam") if config.get("etcd_endpoints").is_some() => Some(Ipam::Local),
         _ => Some(Ipam::Other),
     }

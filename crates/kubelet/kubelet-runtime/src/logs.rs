@@ -166,7 +166,6 @@ impl Reader {
         self.filter.options.follow
     }
 
-    /// Whether the byte limit has been reached.
     pub fn is_full(&self) -> bool {
         self.filter.is_full()
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use flate2::read::GzDecoder;
 use jiff::Timestamp;
 
-/// Covers the first line's timestamp, which has nanoseconds.
+/// The number of leading bytes that identify a log file. They include the first line's nanosecond timestamp.
 const FINGERPRINT_BYTES: usize = 64;
 
 /// The uncompressed content of a rotated file.

@@ -205,7 +205,7 @@ pub fn check_non_root(pod: &Pod, container: &Container, image: &LocalImage) -> R
         (None, Some(0), _) | (None, None, "") => {
             Err(format!("container has runAsNonRoot and image will run as root {about}"))
         }
-        // The runtime keeps 32 bits of it, and 4294967296 would be root.
+        // The runtime truncates the UID to 32 bits, so 4294967296 would run as root.
         (None, Some(uid), _) if !(1..=i64::from(i32::MAX)).contains(&uid) => {
             Err(format!("container has runAsNonRoot and image has an invalid user id ({uid}) {about}"))
         }

@@ -26,7 +26,7 @@ pub async fn serve(
         return text(StatusCode::NOT_FOUND, format!("container {container} does not exist"));
     }
     let Ok(seconds) = query.all("timeout").last().map_or(Ok(0), |seconds| seconds.parse()) else {
-        // Upstream's status code.
+        // Upstream also responds with 404 to an invalid timeout.
         return text(StatusCode::NOT_FOUND, "cannot parse value of timeout parameter");
     };
     let dir = settings.root_dir.join("checkpoints");
@@ -47,7 +47,7 @@ pub async fn serve(
     }
 }
 
-/// An archive holds the container's memory, including its secrets.
+/// Only the owner may access the directory, because an archive holds the container's memory, including its secrets.
 fn create_private(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(0o700))

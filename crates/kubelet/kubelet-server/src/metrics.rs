@@ -243,7 +243,8 @@ fn resource(deps: &dyn StatsDeps, running: &[RunningPod], has_failed: bool) -> M
     page
 }
 
-/// Dashboards select containers by a non-empty `container`, `image` or `name`. Network series belong to the sandbox.
+/// Builds `/metrics/cadvisor`. As in cAdvisor, network series belong to the sandbox, and containers have non-empty
+/// `container`, `image` and `name` labels, by which dashboards select them.
 fn cadvisor(deps: &dyn StatsDeps, running: &[RunningPod]) -> MetricsPage {
     let mut page = MetricsPage::default();
     let labels = |pod: &RunningPod, it: &ContainerSample| {

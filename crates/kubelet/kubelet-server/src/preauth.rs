@@ -1,7 +1,7 @@
 //! Bounds the memory that connections use before they are authorized.
 //!
-//! TLS and HTTP buffers grow with the input. Any connection may send [`SMALL_INPUT`] bytes, and a few at a time may send
-//! more. There is no limit after a trusted client certificate or an authorized request.
+//! TLS and HTTP buffers grow with the input. Any connection may send [`PREAUTH_FREE_BYTES`], and a few at a time may
+//! send more. There is no limit after a trusted client certificate or an authorized request.
 
 use std::io;
 use std::pin::Pin;
@@ -12,9 +12,9 @@ use daemon::CancellationToken;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Enough for a TLS handshake and a request with a large token.
+/// Any connection may send this much before authorization. It fits a TLS handshake and a request with a large token.
 const SMALL_INPUT: usize = 16 << 10;
-/// Connections that may be past [`SMALL_INPUT`] at the same time.
+/// Connections that may be past [`PREAUTH_FREE_BYTES`] at the same time.
 const MAX_LARGE_CONNECTIONS: usize = 16;
 
 /// The allowance that all connections of a listener share.
@@ -31,7 +31,7 @@ impl Budget {
     }
 }
 
-/// A stream whose reads fail once it is over the [`Budget`].
+/// A stream whose reads fail once it is over the [`PreauthBudget`].
 pub(crate) struct Limited<S> {
     stream: S,
     trusted: CancellationToken,

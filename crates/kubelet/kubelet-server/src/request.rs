@@ -54,7 +54,6 @@ pub async fn pod(pods: &Pods, namespace: &str, name: &str, uid: Option<&str>) ->
     Ok(entry)
 }
 
-/// The running instance of a container.
 pub fn running(entry: &PodEntry, name: &str) -> Result<Container, ErrorResponse> {
     let view = entry.view();
     let instance = view.runtime.latest(name).filter(|c| c.is_running()).cloned();

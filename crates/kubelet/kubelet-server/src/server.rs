@@ -209,7 +209,7 @@ impl Server {
     }
 }
 
-/// The query is left out: it holds the command of an `exec`.
+/// Creates a request's span. It omits the query, which holds the command of an `exec`.
 fn span(provider: &Provider, request: &Request<Incoming>) -> Span {
     let path = request.uri().path();
     let route = path.match_indices('/').nth(1).map_or(path, |(end, _)| &path[..end]);

@@ -19,7 +19,7 @@ use crate::streaming::upgrade::{self, STREAM_PROTOCOL, UpgradeProtocol};
 const TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
 const PORT_FORWARD_PROTOCOL: &str = "portforward.k8s.io";
 
-/// `{verb}/{namespace}/{pod}/{container}`, or with the pod's uid before the container.
+/// Parses `{verb}/{namespace}/{pod}/{container}`. The pod's UID may come before the container.
 fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &'a str)> {
     match parts {
         [_, namespace, pod, container] => Some((namespace, pod, None, container)),

@@ -7,8 +7,8 @@
 //! ```
 //! A reader sees all of the old set or all of the new one.
 //!
-//! An update leaves the mounts of containers intact. An old set stays while a directory in it is mounted as a `subPath`.
-//! Mount points are real files and directories outside the sets, because removing or replacing one would unmount it.
+//! An update leaves the mounts of containers intact. An old data directory stays while a directory in it is mounted as
+//! a `subPath`. Mount points are outside the data directories, because removing or replacing one would unmount it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
@@ -26,7 +26,7 @@ const DATA_LINK_TMP: &str = "..data_tmp";
 /// The volume plugins that publish files in this way.
 const PLUGINS: [&str; 4] = ["configmap", "secret", "downward-api", "projected"];
 
-/// Held while old sets are removed, and from resolving a `subPath` until it is mounted.
+/// Held while old data directories are removed, and from resolving a `subPath` until it is mounted.
 static REMOVAL_LOCK: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,6 @@ pub struct File {
 /// The files of a volume, by relative path.
 pub type Files = BTreeMap<String, File>;
 
-/// Returns the directory that holds the current files of a volume.
 pub(crate) fn current_set(dir: &Path) -> PathBuf {
     dir.join(DATA_LINK)
 }
@@ -54,7 +53,7 @@ pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[
     let points =
         points.iter().map(|point| clean_path(point).map(PathBuf::from)).collect::<io::Result<BTreeSet<_>>>()?;
     let gid = fs_group.and_then(|gid| u32::try_from(gid).ok());
-    // A point within another one is needed only by a container without the outer mount.
+    // A mount point nested in another one is needed only by a container that lacks the outer mount.
     let (inner, points): (Vec<_>, Vec<_>) =
         points.iter().partition(|point| point.ancestors().skip(1).any(|above| points.contains(above)));
     for point in &points {
@@ -69,7 +68,7 @@ pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[
     Ok(is_changed)
 }
 
-/// Points `..data` at a new set, unless the current one has these files. Returns whether it did.
+/// Points `..data` at a new data directory, unless the current one has these files. Returns whether it did.
 fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
     let current = std::fs::read_link(dir.join(DATA_LINK)).ok();
     if current.as_ref().is_some_and(|name| has_files(&dir.join(name), files)) {
@@ -89,7 +88,7 @@ fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Removes the earlier sets, except those with a mounted directory. A mounted file stays readable after it is unlinked.
+/// Keeps those in which a directory is mounted. A mounted file needs no such care, as it stays readable once unlinked.
 fn remove_old_sets(dir: &Path) -> io::Result<()> {
     let current = std::fs::read_link(dir.join(DATA_LINK))?;
     for entry in std::fs::read_dir(dir)?.flatten() {
@@ -104,9 +103,9 @@ fn remove_old_sets(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether `mount` shows a directory of the set, or lies within the set.
+/// Whether the source or the target of `mount` is inside the data directory `set`.
 fn uses_set(mount: &Mount, set: &Path) -> bool {
-    // Sets of different volumes can have the same name.
+    // Compare inodes, because the data directories of different volumes can have the same name.
     let identity = |path: &Path| path.metadata().ok().filter(|it| it.is_dir()).map(|it| (it.dev(), it.ino()));
     let is_same_dir = |ours: &Path, other: &Path| identity(ours).is_some_and(|id| identity(other) == Some(id));
     let has_name = |path: &&Path| path.file_name() == set.file_name();
@@ -115,14 +114,15 @@ fn uses_set(mount: &Mount, set: &Path) -> bool {
         || mount.point.ancestors().find(has_name).is_some_and(|top| is_same_dir(set, top))
 }
 
-/// If `sub` is published in the volume, returns its path through `..data`, and a guard that keeps the set in place.
+/// If `sub` is published in the volume, returns its path through `..data`, and a guard that prevents its removal.
 pub(crate) fn pin_sub_path(dir: &Path, sub: &str) -> Option<(String, MutexGuard<'static, ()>)> {
     let plugin = dir.parent()?.file_name()?.to_str()?.strip_prefix("kubernetes.io~")?;
     let path = format!("{DATA_LINK}/{}", clean_path(sub).ok()?);
     (PLUGINS.contains(&plugin) && dir.join(&path).exists()).then(|| (path, REMOVAL_LOCK.lock()))
 }
 
-/// Creates a mount point outside the sets. If it covers `file`, it has that content for containers without the mount.
+/// Creates a mount point outside the data directories. If it hides `file`, it gets that file's content, for containers
+/// that lack the mount.
 fn ensure_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option<u32>) -> io::Result<()> {
     let (path, in_set) = (dir.join(point), dir.join(DATA_LINK).join(point));
     // With bidirectional propagation, the path leads into the other volume here too.
@@ -133,7 +133,7 @@ fn ensure_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option
     link.iter().filter(|link| **link != path || !in_set.is_file()).try_for_each(std::fs::remove_file)?;
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     if (path.is_symlink() || !path.exists()) && in_set.is_file() {
-        // An earlier release left the mount point in the set. A container's mount follows the rename.
+        // An earlier release left the mount point in the data directory. A container's mount follows the rename.
         std::fs::rename(&in_set, &path)?;
         std::fs::copy(&path, &in_set)?;
         file.map_or(Ok(()), |file| set_access(&in_set, file, gid))?;
@@ -175,7 +175,7 @@ fn clean_path(path: &str) -> io::Result<String> {
 /// Creates a mount point in the volume, because the runtime cannot create one in a read-only mount.
 pub fn make_mount_point(dir: &Path, path: &str) -> io::Result<()> {
     let (path, set) = (clean_path(path)?, dir.join(DATA_LINK));
-    // A `subPath` is taken from the current set if it exists there.
+    // A `subPath` is taken from the current data directory if it exists there.
     let in_set = path.split_once('/').filter(|(top, _)| set.join(top).is_dir()).map(|_| set.join(&path));
     in_set.into_iter().chain([dir.join(&path)]).filter(|point| !point.exists()).try_for_each(std::fs::create_dir_all)
 }
@@ -202,7 +202,7 @@ fn list_files(dir: &Path) -> BTreeSet<PathBuf> {
     found
 }
 
-/// Creates the directory of a new set, with a name that no earlier set has.
+/// Creates a data directory, with a name that no earlier one has.
 fn create_set_dir(dir: &Path) -> io::Result<String> {
     let stamp = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S").to_string();
     for serial in 0..10_000u32 {

@@ -31,7 +31,6 @@ pub fn create_private(path: &Path) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(path.metadata()?.permissions().mode() & !0o007))
 }
 
-/// Mounts a tmpfs, unless the path is already mounted.
 pub(crate) fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
     let size = size_bytes.map(|size| format!("size={size}"));
     // Kernels before 6.4 do not support `noswap`.
@@ -53,7 +52,7 @@ pub(crate) struct EmptyDirOptions {
     pub fs_group: Option<i64>,
     /// The size of a memory-backed volume, or the page size of a huge page volume.
     pub memory_bytes: Option<i64>,
-    /// Replaces 0777. `fsGroup` adds its permissions to it.
+    /// The directory's mode, instead of the default 0777. `fsGroup` adds its permissions to it.
     pub mode: Option<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! Measures the usage of file systems and directories. All of it blocks.
+//! Measures the usage of file systems and directories. All functions block.
 
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt as _};
@@ -35,7 +35,6 @@ pub struct DirectoryUsage {
 }
 
 impl Disk {
-    /// Measures the file system that contains this directory.
     pub fn at(dir: &Path) -> Option<Disk> {
         let stat = nix::sys::statvfs::statvfs(dir).ok().filter(|_| dir.is_dir())?;
         let size = stat.fragment_size();

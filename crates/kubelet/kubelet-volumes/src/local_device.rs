@@ -23,7 +23,7 @@ const FSCK_UNCORRECTED: std::ops::RangeInclusive<i32> = 4..=7;
 /// A block device and how to mount it.
 pub struct Device {
     pub path: PathBuf,
-    /// The default is ext4 for a blank or wiped device, and otherwise the file system that is found.
+    /// The file system type. It defaults to ext4 for a blank or wiped device, and otherwise to the type that is found.
     pub fs_type: Option<String>,
     pub options: Vec<String>,
     /// False for a read-only volume, which is neither formatted nor repaired.
@@ -65,7 +65,7 @@ impl Device {
         if start.is_empty() {
             return Err(format!("device {} has size 0", path.display()));
         }
-        // Without the option, a blank partition is reported with its entry in the disk's table.
+        // Without `--no-part-details`, blkid reports the partition table entry of a blank partition.
         let probe = run(Command::new("blkid").args(["--probe", "--no-part-details"]).arg(path), BLKID_NO_SIGNATURE)?;
         if !probe.stdout.is_empty() || !probe.stderr.is_empty() {
             return if self.may_format { fsck(path) } else { Ok(()) };

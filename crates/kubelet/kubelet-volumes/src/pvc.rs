@@ -38,7 +38,7 @@ use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath, volume_dir};
 use crate::{nfs, selinux};
 
-/// Part of every error about a volume mode.
+/// Every error message about a wrong volume mode contains this text.
 pub(crate) const WRONG_MODE: &str = "has volumeMode";
 pub(crate) const LOCAL: &str = "local-volume";
 const GID_ANNOTATION: &str = "pv.beta.kubernetes.io/gid";
@@ -302,7 +302,7 @@ async fn setup_host_pv(
     ensure_bind_mount(volume, pod_dir, path).await
 }
 
-/// Mounts the top directory of a limited volume at `target`, unless it is mounted there.
+/// Mounts the top directory of a size-limited volume at `target`, unless it is mounted there.
 fn mount_image(root: &Path, image: &Path, target: &Path, options: &[String]) -> Result<()> {
     if is_mount(target)? {
         return Ok(());

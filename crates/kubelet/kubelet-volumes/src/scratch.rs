@@ -10,7 +10,6 @@ impl Scratch {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
-    /// Creates a subdirectory.
     pub fn dir(&self, path: &str) -> PathBuf {
         let path = self.0.path().join(path);
         std::fs::create_dir_all(&path).expect("writable");

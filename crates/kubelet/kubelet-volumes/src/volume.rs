@@ -59,7 +59,7 @@ pub fn is_inline_csi(volume: &Volume) -> bool {
     volume.csi.is_some() || csi_translation::Plugin::of_inline(volume).is_some()
 }
 
-/// Returns a volume's directory. For a PVC it is named after the PV, once a [`crate::layout::Placement`] is recorded.
+/// Returns a volume's directory. For a PVC it is named after the PV, once a [`crate::layout::PvPlacement`] is recorded.
 pub(crate) fn volume_dir(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
     let name = crate::layout::placement(pod_dir, volume).map_or_else(|| volume.name.clone(), |placed| placed.name);
     pod_dir.join("volumes").join(format!("kubernetes.io~{plugin}")).join(name)

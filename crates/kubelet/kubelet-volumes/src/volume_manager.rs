@@ -281,7 +281,7 @@ pub fn needs_refresh(old: &Pod, new: &Pod) -> bool {
 /// Releases a pod's devices and CSI volumes, then removes its directory and its image volumes in the runtime.
 pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     let dir = deps.settings().pod_dir(uid);
-    // These need no driver, so they are freed even if a driver fails.
+    // Device allocations need no driver, so they are released even if a driver fails.
     allocation::release(&dir).map_err(std::io::Error::other)?;
     // A subPath that is still mounted keeps its volume busy.
     let sub_paths = dir.join(sub_path::FOLDER);

@@ -6,10 +6,9 @@
 
 use std::ops::Range;
 
-/// How much of a device is examined.
 pub const START_BYTES: usize = 1 << 20;
 
-/// Returns `None` for a value that is out of range.
+/// Checks a device's first bytes for one wiped file system. Returns `None` if a superblock value is out of range.
 type Check = fn(&[u8]) -> Option<bool>;
 
 const FILE_SYSTEMS: [(&str, Check); 6] =
@@ -20,7 +19,7 @@ pub fn file_system(start: &[u8]) -> Option<&'static str> {
     FILE_SYSTEMS.into_iter().find(|(_, check)| check(start) == Some(true)).map(|(name, _)| name)
 }
 
-/// ext2, ext3 and ext4: `struct ext4_super_block`, and the first group descriptor.
+/// Checks `struct ext4_super_block` and the first group descriptor of ext2, ext3 and ext4.
 fn ext(start: &[u8]) -> Option<bool> {
     const INCOMPAT_64BIT: u64 = 0x80;
     let superblock = start.get(1024..2048)?;
@@ -30,7 +29,7 @@ fn ext(start: &[u8]) -> Option<bool> {
     let blocks = field(4)? | if field(0x60)? & INCOMPAT_64BIT == 0 { 0 } else { field(0x150)? << 32 };
     let groups = blocks.checked_sub(first_block)?.div_ceil(blocks_per_group);
     let descriptor = start.get((1024_usize << block_shift).max(2048)..)?;
-    // The two bitmaps and the inode table.
+    // The block bitmap, the inode bitmap and the inode table must lie inside the file system.
     let is_inside = |offset| little_endian(descriptor, offset, 4).is_some_and(|block| (1..blocks).contains(&block));
     Some(
         is_zero(start, 0..1024)
@@ -41,14 +40,14 @@ fn ext(start: &[u8]) -> Option<bool> {
     )
 }
 
-/// `struct xfs_dsb`, and the headers of the first allocation group in the next two sectors.
+/// Checks `struct xfs_dsb`, and the headers of the first allocation group in the next two sectors.
 fn xfs(start: &[u8]) -> Option<bool> {
     let (blocks, groups) = (big_endian(start, 8, 8)?, big_endian(start, 88, 4)?);
     let blocks_per_group = big_endian(start, 84, 4).filter(|count| *count > 0)?;
     let sector = sector_size(big_endian(start, 102, 2)?)?;
     Some(
         is_zero(start, 0..4)
-            // The place of a partition table.
+            // An MBR partition table would be in these bytes.
             && is_zero(start, 440..512)
             && blocks.div_ceil(blocks_per_group) == groups
             && start.get(sector..)?.starts_with(b"XAGF")
@@ -56,7 +55,7 @@ fn xfs(start: &[u8]) -> Option<bool> {
     )
 }
 
-/// `struct btrfs_super_block`, which records its own offset. Btrfs keeps nothing else in the first MiB.
+/// Checks `struct btrfs_super_block`, which records its own offset. Btrfs keeps nothing else in the first MiB.
 fn btrfs(start: &[u8]) -> Option<bool> {
     const SUPERBLOCK_RANGE: Range<usize> = 0x10000..0x11000;
     let superblock = start.get(SUPERBLOCK_RANGE)?;
@@ -71,14 +70,14 @@ fn btrfs(start: &[u8]) -> Option<bool> {
     )
 }
 
-/// `struct f2fs_super_block`, and its copy in the next block.
+/// Checks `struct f2fs_super_block`, and its copy in the next block.
 fn f2fs(start: &[u8]) -> Option<bool> {
     const MAGIC: u64 = 0xf2f5_2010;
     let (superblock, copy) = (start.get(1024..4096)?, start.get(5120..8192)?);
     Some(is_zero(start, 0..1028) && little_endian(copy, 0, 4)? == MAGIC && superblock[4..] == copy[4..])
 }
 
-/// The boot sector of FAT12, FAT16 or FAT32, and the first table, which repeats its media type.
+/// Checks the boot sector of FAT12, FAT16 or FAT32, and the first table, which repeats its media type.
 fn fat(start: &[u8]) -> Option<bool> {
     const EXTENDED_BOOT_SIGNATURE: u8 = 0x29;
     let boot = start.get(..512)?;
@@ -98,7 +97,7 @@ fn fat(start: &[u8]) -> Option<bool> {
     )
 }
 
-/// The boot sector of exFAT, and its copy in sector 12. Bytes 106 to 112 include fields that change with use.
+/// Checks the boot sector of exFAT, and its copy in sector 12. Bytes 106 to 112 include fields that change with use.
 fn exfat(start: &[u8]) -> Option<bool> {
     let boot = start.get(..512)?;
     let sector = sector_size(1_u64.checked_shl(boot[108].into())?)?;

@@ -12,7 +12,7 @@ use zeroizing_alloc::ZeroAlloc;
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 
-/// Enough to keep two cores busy; more would only cost memory.
+/// Two threads keep two cores busy. More would only cost memory.
 const WORKER_THREADS: usize = 2;
 
 fn main() -> ExitCode {

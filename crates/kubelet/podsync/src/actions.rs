@@ -1,4 +1,4 @@
-//! The actions that [`crate::plan`] returns for a pod worker to execute.
+//! The actions that [`crate::plan_pod_actions`] returns for a pod worker to execute.
 
 use std::collections::BTreeMap;
 

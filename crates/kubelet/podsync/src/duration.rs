@@ -27,7 +27,7 @@ pub fn go(duration: Duration) -> String {
     }
 }
 
-/// `value / unit` without trailing zeros.
+/// Formats `value / unit` as a decimal number without trailing zeros.
 fn decimal(value: u128, unit: u128) -> String {
     let digits = unit.ilog10() as usize;
     let text = format!("{}.{:0digits$}", value / unit, value % unit);

@@ -7,7 +7,7 @@ use crate::reason::Reason;
 
 /// The gate and declared feature of `bindMountOptions`, which is not implemented.
 const BIND_MOUNT_OPTIONS: &str = "VolumeBindMountOptions";
-/// The gates of the fields that mean nothing to a kubelet, or that it refuses instead of ignoring.
+/// The gates whose fields are not reported as ignored, because a kubelet does not use them or rejects the pod instead.
 const NOT_IGNORED: [&str; 4] =
     ["EvictionRequestAPI", BIND_MOUNT_OPTIONS, "ClusterTrustBundleProjection", "PodCertificateRequest"];
 

@@ -9,7 +9,8 @@ pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
 pub const CONTAINER_HASH: &str = "io.kubernetes.container.hash";
 /// The resources that the container was created with.
 pub const CONTAINER_RESOURCES: &str = "io.kubernetes.container.resources";
-/// The last `RestartAllContainers` action before the container was created ([`crate::Container::round`]), in RFC 3339.
+/// The time of the last `RestartAllContainers` action before the container was created ([`crate::Container::round`]),
+/// in RFC 3339.
 pub const CONTAINER_ROUND: &str = "io.coxswain.container.round";
 pub const RESTART_COUNT: &str = "io.kubernetes.container.restartCount";
 pub const TERMINATION_MESSAGE_PATH: &str = "io.kubernetes.container.terminationMessagePath";

@@ -106,7 +106,7 @@ fn instance_from_status(reported: &ContainerStatus, runtime: &PodRuntime, now: T
         finished_at: Some(Time(now)),
         ..unknown_termination()
     }));
-    // The API server keeps whole seconds.
+    // Times are compared in whole seconds, because the API server stores no fractions.
     let is_older =
         |sandbox: &&Sandbox| terminated.started_at.is_some_and(|at| sandbox.created_at.as_second() <= at.as_second());
     let sandbox = runtime.sandboxes.iter().find(is_older);

@@ -36,7 +36,7 @@ pub fn describes_sandbox(status: &PodStatus, sandbox: &Sandbox) -> bool {
         let running = state.running.as_ref().and_then(|it| it.started_at.as_ref());
         running.or_else(|| state.terminated.as_ref()?.started_at.as_ref())
     });
-    // The API server keeps whole seconds.
+    // Times are compared in whole seconds, because the API server stores no fractions.
     status.pod_ip.as_ref().is_some_and(|ip| sandbox.ips.contains(ip))
         && starts.chain(&ready.last_transition_time).any(|time| time.0.as_second() >= sandbox.created_at.as_second())
 }

@@ -36,7 +36,7 @@ pub struct Container {
     pub is_being_resized: bool,
     pub created_at: Timestamp,
     /// The time of the last `RestartAllContainers` action that was known when this instance was planned; see
-    /// [`crate::restart::round`].
+    /// [`crate::restart::last_restart_all_time`].
     pub round: Option<Timestamp>,
     /// The image reference from the pod's spec. `image_id` is what it resolved to.
     pub image: String,

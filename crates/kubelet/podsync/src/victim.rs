@@ -112,7 +112,7 @@ pub fn reason(crossed: &CrossedThreshold, pod: &Pod, usage: &Usage) -> Reason {
         bytes(crossed.available)
     );
     for container in pod::containers(pod) {
-        // This includes exited instances.
+        // A container's usage includes that of its exited instances.
         let instances = usage.containers.iter().filter(|u| u.name == container.name);
         let used: u64 = match resource {
             "memory" => instances.map(|u| u.memory).sum(),

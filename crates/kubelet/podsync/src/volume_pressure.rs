@@ -11,7 +11,6 @@ use crate::pod;
 use crate::reason::Reason;
 use crate::victim::{EVICTED, LOW_RESOURCE_MESSAGE, bytes, is_evictable};
 
-/// Bytes and inodes, in this order.
 pub type Amounts = [u64; 2];
 const BYTES: usize = 0;
 const INODES: usize = 1;
@@ -37,7 +36,7 @@ impl ResourceState {
         self.low_watermark() + 2 * self.margin
     }
 
-    /// Less growth than this does not justify stopping a pod.
+    /// Returns the smallest growth of a volume that justifies evicting its pods.
     fn min_growth(self) -> u64 {
         (self.margin / 8).max(1)
     }
@@ -52,12 +51,12 @@ pub struct Filesystem([ResourceState; 2]);
 pub struct Measurement {
     pub requested: u64,
     pub used: Amounts,
-    /// The usage from which growth is counted: that before the file system ran low, or at the last eviction for another
-    /// volume.
+    /// The usage from which growth is counted. It is the usage before the file system ran low on space, or when pods
+    /// were last evicted for another volume.
     pub baseline: Amounts,
-    /// The most that its file system has had available since the baseline.
+    /// The highest free space of the volume's file system since the baseline.
     pub baseline_free: Amounts,
-    /// The most that its file system has had available since the measurement.
+    /// The highest free space of the volume's file system since the measurement.
     pub peak_free: Amounts,
 }
 
@@ -208,7 +207,7 @@ impl Filesystem {
         let resource = self.0[BYTES];
         let missing = resource.threshold.saturating_sub(resource.level.available);
         if has_stopped && missing > 0 {
-            // More is released only if that ends the disk pressure.
+            // More than half of the reserve is released only if that ends the disk pressure.
             return held.checked_sub(missing + resource.min_growth()).unwrap_or(held).min(held / 2);
         }
         if self.is_nearly_full() {

@@ -23,7 +23,6 @@ pub fn human(duration: SignedDuration) -> String {
     }
 }
 
-/// The age of something that happened at `then`.
 pub fn since(then: Timestamp, now: Timestamp) -> String {
     human(now.duration_since(then))
 }

@@ -7,8 +7,8 @@ use std::fmt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
 
-/// Every error repeats its path and may repeat a value, so a small request could cause a huge response. No valid key of
-/// a built-in kind is this long.
+/// The length limit of a path or value in an error. Every error repeats them, so a small request could otherwise cause
+/// a huge response. No valid key of a built-in kind is this long.
 const MAX_TEXT: usize = 512;
 /// Errors beyond this count are shortened.
 const MAX_FULL_ERRORS: usize = 16;
@@ -28,20 +28,20 @@ impl Path {
         Self(root.to_owned())
     }
 
-    /// `path.child`
+    /// Returns the path of a field, such as `path.child`.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         let name = shortened(name);
         if self.0.is_empty() { Self(name.to_owned()) } else { Self([&self.0, ".", name].concat()) }
     }
 
-    /// `path[3]`
+    /// Returns the path of a list item, such as `path[3]`.
     #[must_use]
     pub fn index(&self, index: usize) -> Self {
         self.key(&index.to_string())
     }
 
-    /// `path[key]`
+    /// Returns the path of a map entry, such as `path[key]`.
     #[must_use]
     pub fn key(&self, key: &str) -> Self {
         Self([&self.0, "[", shortened(key), "]"].concat())
@@ -158,7 +158,7 @@ impl Error {
         Self::shown(Kind::Duplicate, path, shown, "")
     }
 
-    /// `Unsupported value: "x": supported values: "a", "b"`
+    /// Creates the error `Unsupported value: "x": supported values: "a", "b"`.
     pub fn not_supported(path: &Path, value: impl Into<Value>, supported: &[&str]) -> Self {
         let quoted: Vec<_> = supported.iter().map(|s| format!("{s:?}")).collect();
         let detail = if quoted.is_empty() { String::new() } else { format!("supported values: {}", quoted.join(", ")) };
@@ -188,7 +188,6 @@ impl Error {
         }
     }
 
-    /// Creates an error that does not show the value.
     pub fn plain(kind: Kind, path: &Path, detail: &str) -> Self {
         let body = if detail.is_empty() { kind.message().to_owned() } else { format!("{}: {detail}", kind.message()) };
         Self { kind, path: path.clone(), body }

@@ -51,7 +51,7 @@ enum Operator {
     GreaterOrEqual,
 }
 
-/// Longer ones first, so that `<=` is not read as `<`.
+/// Longer operators come first, so that `<=` is not read as `<`.
 const OPERATORS: &[(&str, Operator)] = &[
     ("==", Operator::Equal),
     ("!=", Operator::NotEqual),

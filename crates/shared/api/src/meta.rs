@@ -73,7 +73,7 @@ pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
     object.get("metadata")?.get("annotations")?.get(key)?.as_str()
 }
 
-/// The owner with `controller: true`.
+/// Returns the owner reference that has `controller: true`.
 pub fn controller(object: &Value) -> Option<&Value> {
     let owners = object["metadata"].get("ownerReferences")?.as_array()?;
     owners.iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)))
@@ -107,12 +107,12 @@ pub fn set_resource_version(object: &mut Value, revision: u64) {
     metadata_mut(object).insert("resourceVersion".to_owned(), revision.to_string().into());
 }
 
-/// RFC 3339 in UTC with whole seconds, as `metav1.Time` is written.
+/// Formats a time like `metav1.Time`: RFC 3339 in UTC, with whole seconds.
 pub fn format_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// RFC 3339 with six decimals, as `metav1.MicroTime` is written.
+/// Formats a time like `metav1.MicroTime`: RFC 3339 with six decimals.
 pub fn format_micro_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
@@ -121,7 +121,7 @@ pub fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
-/// Like [`time`], but also accepts the last day of 9999, which people use for "never" and which exceeds
+/// Like [`parse_time`], but also accepts the last day of 9999, which people use for "never" and which exceeds
 /// `Timestamp::MAX`. As in Go, any number of fractional digits is allowed.
 pub fn deadline(text: &str) -> Option<Timestamp> {
     let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
@@ -139,7 +139,7 @@ fn empty() -> Value {
     Value::Object(Map::new())
 }
 
-/// The value as an object; anything else is replaced by an empty one.
+/// Returns the value as an object. Any other value is first replaced by an empty object.
 pub(crate) fn as_object(value: &mut Value) -> &mut Map<String, Value> {
     if !value.is_object() {
         *value = empty();
@@ -157,7 +157,6 @@ pub trait Meta {
     fn has_finalizer(&self, name: &str) -> bool;
     fn is_deleting(&self) -> bool;
     fn controller(&self) -> Option<&OwnerReference>;
-    /// Whether the object is controlled by the owner with this uid.
     fn controlled_by(&self, uid: &str) -> bool {
         self.controller().is_some_and(|owner| owner.uid == uid)
     }

@@ -23,18 +23,18 @@ const LABEL_VALUE: &str = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?";
 /// How the objects of a kind are named.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum NameRule {
-    /// RFC 1123 subdomain: most kinds.
+    /// An RFC 1123 subdomain, which most kinds use.
     #[default]
     Subdomain,
-    /// RFC 1123 label: namespaces and services.
+    /// An RFC 1123 label, which Namespaces and Services use.
     Label,
 
-    /// Anything that can be a part of a URL path: the RBAC kinds.
+    /// Any valid segment of a URL path. The RBAC kinds use this.
     PathSegment,
 }
 
 impl NameRule {
-    /// `prefix`: the name is a `generateName`, which may end in a dash.
+    /// Validates a name. With `prefix`, the name is a `generateName`, which may end in a dash.
     pub fn check(self, name: &str, prefix: bool) -> Vec<String> {
         // A suffix will be appended, so a trailing dash is valid.
         let masked = || match name.as_bytes() {
@@ -92,7 +92,7 @@ pub fn wildcard_dns_1123_subdomain(value: &str) -> Vec<String> {
     errors
 }
 
-/// `example.com/name`: label keys, annotation keys, finalizers, resource names.
+/// Validates a name such as `example.com/name`, as in label keys, annotation keys, finalizers and resource names.
 pub fn qualified_name(value: &str) -> Vec<String> {
     const MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an \
                          alphanumeric character";
@@ -145,7 +145,7 @@ pub fn c_identifier(value: &str) -> Vec<String> {
     vec![regex_error(MESSAGE, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
 }
 
-/// Names of environment variables: anything printable but `=`.
+/// Validates the name of an environment variable, which may have any printable character except `=`.
 pub fn env_var_name(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
     if value.is_empty() {
@@ -160,7 +160,7 @@ pub fn env_var_name(value: &str) -> Vec<String> {
     errors
 }
 
-/// Keys of ConfigMaps and Secrets, which become file names.
+/// Validates a key of a ConfigMap or Secret, which becomes a file name.
 pub fn config_map_key(value: &str) -> Vec<String> {
     const MESSAGE: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
     let mut errors = too_long(value, SUBDOMAIN_MAX);
@@ -175,7 +175,7 @@ pub fn config_map_key(value: &str) -> Vec<String> {
     errors
 }
 
-/// Names of container ports (`IANA_SVC_NAME`).
+/// Validates the name of a container port (`IANA_SVC_NAME`).
 pub fn port_name(value: &str) -> Vec<String> {
     let mut errors = too_long(value, PORT_NAME_MAX);
     if value.is_empty() || !value.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-') {
@@ -209,18 +209,18 @@ pub fn path_segment(name: &str, prefix: bool) -> Vec<String> {
     illegal.map(|c| format!("may not contain '{c}'")).collect()
 }
 
-/// `base` and five characters chosen by `seed`; the same seed makes the same name.
+/// Returns `base` followed by five characters that depend only on `seed`.
 pub fn generate(base: &str, seed: u64) -> String {
     let mut name: String = base.chars().take(GENERATED_BASE_MAX).collect();
     name.push_str(&random_suffix(GENERATED_SUFFIX, seed));
     name
 }
 
-/// `length` characters of the alphabet of generated names.
+/// Returns `length` characters from the alphabet of generated names.
 pub(crate) fn random_suffix(length: usize, seed: u64) -> String {
     let mut state = seed;
     let pick = |_| {
-        // splitmix64: every seed, also a small one, spreads over the whole alphabet.
+        // This is the splitmix64 generator, which spreads even small seeds over the whole alphabet.
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -10,7 +10,7 @@ use crate::meta::Meta;
 use crate::names::{self, NameRule};
 use crate::table::Scope;
 
-/// Keys and values of all annotations together.
+/// The size limit of all annotation keys and values of one object.
 pub(crate) const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
 
 const IMMUTABLE: &str = "field is immutable";
@@ -19,7 +19,7 @@ const REPEATED_OWNERS: &str = ".metadata.ownerReferences contains duplicate entr
     duplicate UID(s) observed";
 pub const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
-/// The metadata of an object that is about to be created. `path` is `metadata` (or a template's).
+/// Validates the metadata of a new object. `path` leads to the `metadata` of the object or of a template.
 pub fn validate_create(meta: &ObjectMeta, scope: Scope, rule: NameRule, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     if let Some(prefix) = non_empty(&meta.generate_name) {
@@ -38,7 +38,7 @@ pub fn validate_create(meta: &ObjectMeta, scope: Scope, rule: NameRule, path: &P
     errors
 }
 
-/// The metadata of an object that replaces `old`.
+/// Validates the metadata of an object that replaces `old`.
 pub fn validate_update(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     if old.deletion_timestamp.is_some() {
@@ -79,7 +79,7 @@ pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
     (!uids.is_empty()).then(|| format!("{REPEATED_OWNERS}: {}", uids.join(", ")))
 }
 
-/// `field is immutable`, unless nothing changed; an empty string counts as absent.
+/// Returns the error `field is immutable` if the value changed. An empty string counts as absent.
 pub fn immutable<T: serde::Serialize>(new: &T, old: &T, path: &Path) -> ErrorList {
     let read = |v: &T| match serde_json::to_value(v) {
         Ok(Value::String(s)) if s.is_empty() => Value::Null,
@@ -90,7 +90,7 @@ pub fn immutable<T: serde::Serialize>(new: &T, old: &T, path: &Path) -> ErrorLis
     if new == old { ErrorList::new() } else { ErrorList::from_iter([Error::invalid(path, new, IMMUTABLE)]) }
 }
 
-/// Keys and values of labels, also those of a template or a selector's matchLabels.
+/// Validates label keys and values, also those of a template or of a selector's `matchLabels`.
 pub fn validate_labels(labels: &BTreeMap<String, String>, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for (key, value) in labels {
@@ -100,7 +100,7 @@ pub fn validate_labels(labels: &BTreeMap<String, String>, path: &Path) -> ErrorL
     errors
 }
 
-/// Keys of annotations, and the size of all of them.
+/// Validates annotation keys, and the total size of the annotations.
 pub fn validate_annotations(annotations: &BTreeMap<String, String>, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for key in annotations.keys() {

@@ -90,7 +90,7 @@ fn column(name: &'static str, kind: &'static str, description: &'static str) -> 
     Column { name: name.into(), kind: kind.into(), format: "".into(), description: description.into(), priority: 0 }
 }
 
-/// Shown with `-o wide` only.
+/// Returns a column that is shown only with `-o wide`.
 fn wide(name: &'static str, kind: &'static str, description: &'static str) -> Column {
     Column { priority: 1, ..column(name, kind, description) }
 }
@@ -103,7 +103,6 @@ fn age_column() -> Column {
     column("Age", "string", AGE_DESCRIPTION)
 }
 
-/// The age of the object.
 fn age(object: &Value) -> Cell {
     since(meta::text(object, "creationTimestamp"))
 }
@@ -141,7 +140,7 @@ fn size(object: &Value, pointer: &str) -> usize {
     map(object, pointer).map_or(0, Map::len)
 }
 
-/// A value that may be a number or a string.
+/// Formats a field that may be a number or a string.
 fn int_or_string(object: &Value, pointer: &str, default: &str) -> String {
     match object.pointer(pointer) {
         Some(Value::String(text)) => text.clone(),
@@ -150,7 +149,7 @@ fn int_or_string(object: &Value, pointer: &str, default: &str) -> String {
     }
 }
 
-/// `a=b,c=d`
+/// Formats a map of labels as `a=b,c=d`.
 fn labels(object: &Value, pointer: &str) -> String {
     let Some(labels) = map(object, pointer).filter(|map| !map.is_empty()) else { return NONE.to_owned() };
     let mut pairs: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();
@@ -158,7 +157,7 @@ fn labels(object: &Value, pointer: &str) -> String {
     pairs.join(",")
 }
 
-/// A label selector object as text; empty is `<none>`.
+/// Formats a label selector. An empty one is `<none>`.
 fn label_selector(object: &Value, pointer: &str) -> String {
     let typed = object.pointer(pointer).map(LabelSelector::deserialize);
     let selector = match typed {
@@ -173,7 +172,7 @@ fn label_selector(object: &Value, pointer: &str) -> String {
     }
 }
 
-/// Names and images of the containers of a pod spec, as two cells.
+/// Returns two cells: the names and the images of a pod spec's containers.
 fn containers(object: &Value, pod_spec: &str) -> [Cell; 2] {
     let containers = list(object, &format!("{pod_spec}/containers"));
     ["/name", "/image"].map(|field| containers.iter().map(|c| text(c, field)).collect::<Vec<_>>().join(",").into())

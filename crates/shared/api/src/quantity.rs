@@ -9,7 +9,7 @@ use std::str::FromStr;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
 const NANO: i128 = 1_000_000_000;
-/// The largest magnitude: 2^63-1. What is larger is capped to it.
+/// The largest magnitude, 2^63-1. Larger values are capped to it.
 const MAX: i128 = (i64::MAX as i128) * NANO;
 /// How many digits can be read before a value is capped or vanishes below a billionth.
 const MAX_DIGITS: usize = 64;
@@ -17,12 +17,12 @@ const MAX_DIGITS: usize = 64;
 /// The suffix family of a quantity, which formatting preserves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// `n u m k M G T P E`
+    /// The suffixes `n u m k M G T P E`.
     #[default]
     DecimalSi,
-    /// `Ki Mi Gi Ti Pi Ei`
+    /// The suffixes `Ki Mi Gi Ti Pi Ei`.
     BinarySi,
-    /// `e3`
+    /// An exponent, such as `e3`.
     DecimalExponent,
 }
 
@@ -52,12 +52,12 @@ impl Quantity {
         Self { nano: i128::from(milli) * (NANO / 1000), format }
     }
 
-    /// The whole number, fractions rounded away from zero.
+    /// Returns the value as an integer, rounded away from zero.
     pub fn value(&self) -> i64 {
         saturate(divide_up(self.nano, NANO))
     }
 
-    /// In thousandths, rounded away from zero.
+    /// Returns the value in thousandths, rounded away from zero.
     pub fn milli_value(&self) -> i64 {
         saturate(divide_up(self.nano, NANO / 1000))
     }
@@ -78,12 +78,11 @@ impl Quantity {
         self.nano < 0
     }
 
-    /// Whether it is a whole number.
     pub fn is_whole(&self) -> bool {
         self.nano % NANO == 0
     }
 
-    /// Rounded away from zero to thousandths, as resource amounts are when they are stored.
+    /// Rounds away from zero to thousandths, as resource amounts are when they are stored.
     #[must_use]
     pub fn round_to_milli(mut self) -> Self {
         self.nano = divide_up(self.nano, NANO / 1000) * (NANO / 1000);
@@ -248,7 +247,7 @@ fn leading_zeros(whole: &str, fraction: &str) -> usize {
     whole.bytes().chain(fraction.bytes()).take_while(|&b| b == b'0').count()
 }
 
-/// `digits * 2^binary * 10^exponent`, rounded up and capped.
+/// Returns `digits * 2^binary * 10^exponent`, rounded up and capped.
 fn scale_up(digits: &str, binary: u32, exponent: i64) -> i128 {
     // Long multiplication in base 10 on the digit string keeps it exact however long the input is.
     let mut number: Vec<u8> = digits.bytes().rev().map(|b| b - b'0').collect();

@@ -67,12 +67,12 @@ pub fn gated(features: Features) -> Vec<Resource> {
     promoted::rows(features)
 }
 
-/// Returns the beta versions of the [`gated`] kinds, which are served only if `--runtime-config` enables them.
+/// Returns the beta versions of the [`feature_gated_kinds`] kinds, which are served only if `--runtime-config` enables
+/// them.
 pub fn gated_betas(features: Features) -> Vec<Resource> {
     promoted::beta_rows(features)
 }
 
-/// (group, version)
 type GroupVersion = (&'static str, &'static str);
 
 fn stored((group, version): GroupVersion, kind: &'static str, plural: &'static str, scope: Scope) -> Resource {
@@ -115,7 +115,6 @@ impl Resource {
         self
     }
 
-    /// `kubectl get all` lists it.
     fn in_all(mut self) -> Self {
         self.categories.push("all".into());
         self
@@ -155,7 +154,7 @@ impl Resource {
     }
 }
 
-/// The text of a field for a field selector: numbers and booleans as Go prints them, absence as nothing.
+/// Formats a field for a field selector. Numbers and booleans are printed as in Go, and an absent field is empty.
 fn text(object: &Value, pointer: &str) -> String {
     // `Value::pointer` allocates twice for each step.
     match pointer.split('/').skip(1).try_fold(object, |value, name| value.get(name)) {

@@ -46,14 +46,14 @@ pub enum Operator {
 pub struct Requirement {
     pub key: String,
     pub operator: Operator,
-    /// Sorted.
+    /// The values, in sorted order.
     pub values: Vec<String>,
 }
 
 /// A label selector. It matches if all requirements do, unless it is the selector that matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// Sorted by key. Empty matches everything, unless `nothing`.
+    /// The requirements, sorted by key. An empty list matches everything, unless `nothing` is set.
     requirements: Vec<Requirement>,
     nothing: bool,
 }
@@ -67,7 +67,7 @@ impl Selector {
         Self { requirements: Vec::new(), nothing: true }
     }
 
-    /// The grammar of `labelSelector=`: `a=b,c!=d,e in (f,g),h,!i,j>1`.
+    /// Parses the `labelSelector` query parameter, such as `a=b,c!=d,e in (f,g),h,!i,j>1`.
     pub fn parse(text: &str) -> Result<Self, Error> {
         Ok(Self::new(parse::parse(text)?))
     }
@@ -77,7 +77,7 @@ impl Selector {
         Self { requirements, nothing: false }
     }
 
-    /// Every label equal, as the selectors of Services and ReplicationControllers mean it.
+    /// Returns a selector that requires all these labels, as in Services and ReplicationControllers.
     pub fn from_set(labels: &BTreeMap<String, String>) -> Self {
         let equals = |(key, value): (&String, &String)| Requirement {
             key: key.clone(),
@@ -97,7 +97,7 @@ impl Selector {
         Ok(Self::new(requirements))
     }
 
-    /// As `from_label_selector`, from JSON; `null` selects nothing.
+    /// Like `from_label_selector`, for JSON. `null` selects nothing.
     pub fn from_value(selector: &Value) -> Result<Self, Error> {
         if selector.is_null() {
             return Ok(Self::nothing());
@@ -127,14 +127,14 @@ impl Selector {
         self.matches_by(|key| labels?.get(key).map(String::as_str))
     }
 
-    /// For labels held in another shape than a map.
+    /// Like `matches`, with a function that looks up a label's value.
     pub fn matches_by<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
         !self.nothing && self.requirements.iter().all(|requirement| requirement.matches(label(&requirement.key)))
     }
 }
 
 impl Requirement {
-    /// Checks key and values as upstream does when a requirement is made.
+    /// Creates a requirement, and validates its key and values as upstream does.
     pub fn new(key: &str, operator: Operator, mut values: Vec<String>) -> Result<Self, String> {
         let mut errors = ErrorList::new();
         let path = Path::default();

@@ -16,7 +16,7 @@ use crate::names::NameRule;
 use crate::status::GroupResource;
 pub use cell::{Cell, Line};
 
-/// Text of a row: static for built-in kinds, owned for kinds that are defined at run time.
+/// A string in the resource table. It is static for built-in kinds, and owned for custom resources.
 pub type Text = Cow<'static, str>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,9 +28,9 @@ pub enum Scope {
 /// How a subresource behaves; the handler is chosen by this, never by the kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Sub {
-    /// get, patch and update of the status
+    /// The `status` subresource, with get, patch and update.
     Status,
-    /// autoscaling/v1 Scale over spec.replicas
+    /// The `scale` subresource, which exposes `spec.replicas` as an `autoscaling/v1` Scale.
     Scale,
     Binding,
     Eviction,
@@ -41,11 +41,11 @@ pub enum Sub {
     Attach,
     PortForward,
     Proxy,
-    /// serviceaccounts/token
+    /// The `token` subresource of ServiceAccounts.
     Token,
-    /// namespaces/finalize
+    /// The `finalize` subresource of Namespaces.
     Finalize,
-    /// certificatesigningrequests/approval
+    /// The `approval` subresource of CertificateSigningRequests.
     Approval,
 }
 
@@ -69,7 +69,7 @@ impl Sub {
         }
     }
 
-    /// The HTTP-side verbs of the subresource as discovery lists them.
+    /// Returns the subresource's verbs as discovery lists them.
     pub fn verbs(self) -> &'static [&'static str] {
         match self {
             Self::Status | Self::Scale | Self::EphemeralContainers | Self::Resize | Self::Approval => {
@@ -106,9 +106,9 @@ impl Sub {
 /// The verbs that a resource supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verbs {
-    /// create delete deletecollection get list patch update watch
+    /// All verbs: create, delete, deletecollection, get, list, patch, update and watch.
     Stored,
-    /// Computed on request: get and list.
+    /// Only get and list, for objects that are computed on request.
     Read,
     /// A review: only `create`, nothing is stored (TokenReview, SubjectAccessReview, ...).
     Create,
@@ -130,10 +130,10 @@ pub struct Column {
     pub name: Text,
     /// OpenAPI type: `string`, `integer`, `date`, ...
     pub kind: Text,
-    /// `name` for the first column, else mostly empty.
+    /// The OpenAPI format: `name` for the first column, and empty for most others.
     pub format: Text,
     pub description: Text,
-    /// 0 is always shown, 1 only with `-o wide`.
+    /// A column of priority 0 is always shown, and one of priority 1 only with `-o wide`.
     pub priority: i32,
 }
 
@@ -173,7 +173,7 @@ impl FieldGetter {
     }
 }
 
-/// A value as text: strings as they are, everything else as JSON.
+/// Formats a value: a string as it is, and anything else as JSON.
 pub(crate) fn as_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -189,7 +189,7 @@ pub struct Printer {
     pub cells: Cells,
 }
 
-/// One row: one kind in one version.
+/// A row of the resource table, which describes one kind in one version.
 #[derive(Clone, Debug)]
 pub struct Resource {
     pub group: Text,
@@ -205,7 +205,7 @@ pub struct Resource {
     /// Whether all objects of a namespace can be deleted at once; namespaces cannot.
     pub delete_collection: bool,
     pub subresources: Vec<Sub>,
-    /// Beside `metadata.name` and `metadata.namespace`, which every kind has.
+    /// The fields that field selectors can use, in addition to `metadata.name` and `metadata.namespace`.
     pub selectable: Vec<(Text, FieldGetter)>,
     pub printer: Option<Printer>,
     /// The warning that every request for this kind receives.
@@ -223,7 +223,7 @@ pub struct Custom {
     /// The OpenAPI v3 schema as it was written.
     pub schema: Option<Value>,
     pub scale: Option<ScalePaths>,
-    /// Those of the row's selectable fields that this version declares; the row has those of all versions.
+    /// The selectable fields that this version declares. [`Resource::selectable`] has those of all versions.
     pub selectable: Vec<Text>,
 }
 
@@ -236,7 +236,7 @@ pub struct ScalePaths {
 }
 
 impl Resource {
-    /// `v1` or `apps/v1`
+    /// Returns the `apiVersion`, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
     }
@@ -270,7 +270,7 @@ impl Resource {
         self.verbs.names().iter().copied().filter(allowed).collect()
     }
 
-    /// `DeploymentList`
+    /// Returns the kind of a list, such as `DeploymentList`.
     pub fn list_kind(&self) -> String {
         self.custom.as_ref().map_or_else(|| format!("{}List", self.kind), |custom| custom.list_kind.to_string())
     }
@@ -307,7 +307,7 @@ impl Resource {
 /// time makes a new table.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    /// In the order in which discovery lists them.
+    /// The resources, in the order in which discovery lists them.
     rows: Vec<Arc<Resource>>,
     by_plural: Vec<u32>,
     by_kind: Vec<u32>,
@@ -345,7 +345,6 @@ impl Table {
         self.rows.iter().map(|row| (&*row.group, &*row.version)).filter(|pair| seen.insert(*pair)).collect()
     }
 
-    /// The rows of one group version, in order.
     pub fn of<'a>(&'a self, group: &'a str, version: &'a str) -> impl Iterator<Item = &'a Arc<Resource>> {
         self.rows.iter().filter(move |row| row.group == group && row.version == version)
     }

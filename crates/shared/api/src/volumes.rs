@@ -13,13 +13,12 @@ use crate::selector::Selector;
 pub const BOUND: &str = "pv.kubernetes.io/bind-completed";
 /// Marks a binding that the controller made, as opposed to one that the user specified.
 pub const BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// The annotations that mark a StorageClass as the default.
 pub const DEFAULT_MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// The node that the scheduler chose for a `WaitForFirstConsumer` PVC.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// The provisioner that is built in.
+/// The built-in provisioner of directory volumes.
 pub const LOCAL: &str = "coxswain.io/local";
 /// The provisioner of StorageClasses whose PVs are created manually.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
@@ -39,7 +38,6 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     claim.metadata.annotation(BOUND).is_some() && !volume_name(claim).is_empty()
 }
 
-/// The node that was chosen for a claim.
 pub fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.metadata.annotation(SELECTED_NODE).filter(|node| !node.is_empty())
 }

@@ -35,15 +35,15 @@ struct NoToken {
 /// Creates clients for the ServiceAccounts of one namespace. Cheap to clone.
 #[derive(Clone)]
 pub struct Accounts {
-    /// Has no credentials, so that only the token authenticates a request.
+    /// The transport has no credentials of its own, so that only the token authenticates a request.
     transport: Transport,
     daemon_client: kube::Client,
     namespace: &'static str,
 }
 
 impl Accounts {
-    /// Connects like [`connect_at`](crate::connect::connect_at), for the ServiceAccounts of `namespace`.
-    /// `daemon_client` requests their tokens.
+    /// Connects like [`connect_with_master`](crate::connect::connect_with_master), for the ServiceAccounts of
+    /// `namespace`. `daemon_client` requests their tokens.
     pub fn connect(
         kubeconfig: &Path,
         master: &str,

@@ -16,7 +16,7 @@ pub(crate) fn wait(errors: u32) -> Duration {
     jitter(FIRST.saturating_mul(1 << errors.saturating_sub(1).min(10)).min(LONGEST))
 }
 
-/// Like [`wait`], plus the delay that the server asked for.
+/// Like [`retry_delay`], plus the delay that the server asked for.
 pub(crate) fn after(error: &kube::Error, errors: u32) -> Duration {
     let seconds = match error {
         kube::Error::Api(status) => status.details.as_ref().map_or(0, |details| details.retry_after_seconds),

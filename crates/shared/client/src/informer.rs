@@ -30,10 +30,10 @@ use cached::Decoder;
 use reflector::{Cache, CatchUp, Reflector};
 pub use skim::Fields;
 
-/// An informer packs objects only while it has at least this many.
+/// An informer compresses objects only while it has at least this many.
 const PACK_FROM: usize = 64;
 
-/// Makes [`Informer::catch_up`] ask the server for the current resourceVersion of its own resource.
+/// Makes [`Informer::wait_for_revision`] ask the server for the current resourceVersion of its own resource.
 pub const LATEST: u64 = u64::MAX;
 
 /// Returns an endless stream of watch events, with exponential backoff after errors. Any event except `Init` resets the
@@ -173,7 +173,7 @@ where
     }
 
     /// Waits until the handlers have processed all changes up to a resourceVersion of this resource, or the informer is
-    /// stopped. [`LATEST`] includes every write that completed before the call.
+    /// stopped. [`LATEST_REVISION`] includes every write that completed before the call.
     pub async fn catch_up(&self, revision: u64) {
         let (sender, done) = oneshot::channel();
         // The reflector drops the sender both when it has caught up and when it stops.
@@ -218,7 +218,7 @@ impl<K> Builder<K>
 where
     K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    /// Called for every change, in order, from the informer's task: must not block.
+    /// Adds a handler. The informer's task calls it for every change, in order, so it must not block.
     #[must_use]
     pub fn on_change(mut self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) -> Self {
         self.handlers.push(Box::new(handler));

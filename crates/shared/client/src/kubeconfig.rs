@@ -63,7 +63,7 @@ impl Kubeconfig {
         Ok(Self { settings, files: Vec::new(), entries: Box::default(), ..self })
     }
 
-    /// Like [`Kubeconfig::into_static`], with this bearer token.
+    /// Like [`Kubeconfig::without_plugins`], with this bearer token.
     pub fn with_token(self, token: String) -> anyhow::Result<Self> {
         Self { token: Some(token), ..self }.into_static()
     }

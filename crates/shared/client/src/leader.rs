@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::metrics;
 use crate::recorder::{Recorder, Type, reference};
 
-/// Upstream's defaults.
+/// These three durations are upstream's defaults.
 pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 pub const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 pub const RETRY_PERIOD: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const MAX_DOUBLED_DURATION: Duration = Duration::from_secs(16);
 const RESET_AFTER_RENEWALS: u32 = 120;
 /// A standby sets this Lease annotation, and each new term clears it.
 const STANDBY: &str = "coxswain.io/standby";
-/// Renewals without a standby before the leader asks for the solo duration.
+/// After this many renewals without a standby, the leader switches to the longer (solo) lease duration.
 const SOLO_AFTER: u32 = 5;
 /// The longest pause after a failed attempt to acquire or renew the Lease, for example while the API server starts.
 const ACQUIRE_RETRY: Duration = Duration::from_millis(500);
@@ -43,7 +43,7 @@ const ACQUIRE_RETRY: Duration = Duration::from_millis(500);
 pub struct Election {
     pub namespace: String,
     pub name: String,
-    /// Unique per process: upstream uses `<host>_<uuid>`.
+    /// The holder identity, which is unique per process. Upstream uses `<host>_<uuid>`.
     pub identity: String,
     pub lease_duration: Duration,
     pub renew_deadline: Duration,
@@ -59,7 +59,7 @@ pub struct Election {
 pub struct Tenure(Arc<Mutex<Option<Instant>>>);
 
 impl Tenure {
-    /// Returns a tenure with a fixed end.
+    /// Returns a deadline that is fixed at `end`.
     pub fn until(end: Instant) -> Self {
         Self(Arc::new(Mutex::new(Some(end))))
     }
@@ -74,7 +74,6 @@ impl Tenure {
         *until = until.map(|until| until.min(Instant::now() + limit));
     }
 
-    /// Waits until the deadline has passed.
     pub async fn lapse(&self) {
         while !self.has_lapsed() {
             let until = *self.0.lock();
@@ -144,18 +143,19 @@ struct Observed {
     /// When our last write was sent. Other instances count from when it took effect, which may be long before the
     /// response arrived.
     sent: Option<Instant>,
-    /// Whether the Lease had the [`STANDBY`] annotation when it was last read.
+    /// Whether the Lease had the [`STANDBY_ANNOTATION`] annotation when it was last read.
     has_standby: bool,
-    /// Whether our last write acquired the Lease with the solo duration.
+    /// Whether our last write acquired the Lease with the longer duration of a leader that has no standby.
     began_solo: bool,
 }
 
-/// A candidate's action on the [`STANDBY`] annotation.
+/// A candidate's action on the [`STANDBY_ANNOTATION`] annotation.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
-    /// Sets it while another instance leads, and clears it on acquiring the Lease. Has the solo duration.
+    /// Sets the annotation while another instance leads, and clears it on acquiring the Lease. The value is the lease
+    /// duration for a leader without a standby.
     Announcing(Duration),
-    /// Leaves it unchanged.
+    /// Leaves the annotation unchanged.
     Passive,
 }
 
@@ -313,7 +313,8 @@ async fn keep_renewing(api: &Api<Lease>, election: &Election, solo: Duration, ob
                     election.doublings.store(0, Ordering::Relaxed);
                 }
                 solo_renewals = if observed.has_standby { 0 } else { (solo_renewals + 1).min(SOLO_AFTER + 1) };
-                // The long deadline applies only while both the last write and the next have the long duration.
+                // The longer renew deadline applies only if both the last write and the next have the longer lease
+                // duration.
                 current = if solo_renewals > SOLO_AFTER { solo } else { election };
                 pause = current.retry_period;
                 current.extend_tenure(observed);
@@ -322,7 +323,7 @@ async fn keep_renewing(api: &Api<Lease>, election: &Election, solo: Duration, ob
                 why = "another instance holds the Lease".to_owned();
                 break;
             }
-            // This includes conflicts. The next attempt shows who holds the Lease.
+            // Any error is retried, even a conflict. The next attempt shows who holds the Lease.
             Ok(Err(error)) => (why, pause) = (error.to_string(), election.retry_period.min(ACQUIRE_RETRY)),
             Err(_) => break,
         }
@@ -396,8 +397,8 @@ async fn release(api: &Api<Lease>, election: &Election) {
             outcome => outcome,
         }
     };
-    // Upstream's timeout, which outlasts a leader election in the store. If the API server is down, the request fails
-    // immediately.
+    // This is upstream's timeout, which outlasts a leader election in the store. If the API server is down, the request
+    // fails immediately.
     match tokio::time::timeout(election.renew_deadline, clearing).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(lease = election.name, %error, "failed to release leader election Lease"),

@@ -62,7 +62,6 @@ pub(crate) fn set_leader(lease: &str, is_leader: bool) {
     }
 }
 
-/// A request in flight.
 pub(crate) struct Call {
     metrics: &'static Metrics,
     host: String,

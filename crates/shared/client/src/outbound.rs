@@ -61,7 +61,7 @@ impl Error {
 /// The limits and options of one request.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Covers all redirects and retries.
+    /// The timeout covers all redirects and retries.
     pub timeout: Duration,
     /// A longer response body is an error.
     pub max_response_bytes: usize,

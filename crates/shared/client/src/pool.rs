@@ -41,7 +41,7 @@ pub type Restrict = fn(&mut Kubeconfig);
 /// The body of a response. Its stream counts as open until it is dropped.
 pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
 
-/// Cheap to clone.
+/// The connections of one client. Cheap to clone.
 #[derive(Clone)]
 pub struct Pool(Arc<Mutex<State>>);
 

@@ -65,7 +65,7 @@ struct Inner<T> {
     serial: u64,
 }
 
-/// Cheap to clone.
+/// A work queue of keys. Cheap to clone.
 pub struct Queue<T> {
     inner: Arc<Mutex<Inner<T>>>,
     wake: Arc<Notify>,
@@ -128,7 +128,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.inner.lock().shared_workers = shared_workers;
     }
 
-    /// Returns the size of the backlog, or `None` if the queue is not [held](Self::held).
+    /// Returns the size of the backlog, or `None` if the queue has no [backlog](Self::with_startup_backlog).
     pub fn held_keys(&self) -> Option<usize> {
         let inner = self.inner.lock();
         inner.is_held.then(|| inner.backlog.len())
@@ -153,7 +153,6 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.inner.lock().depth()
     }
 
-    /// Returns how long an active key waited in the queue.
     pub fn waited(&self, key: &T) -> Option<Duration> {
         self.inner.lock().active.get(key).map(|work| work.waited)
     }

@@ -47,7 +47,8 @@ pub struct Action {
     pub related: Option<ObjectReference>,
 }
 
-/// Cheap to clone. Needs a runtime when built. Queued Events are still written after it is dropped.
+/// Records Events. Cheap to clone, and must be created in a tokio runtime. Queued Events are still written after it is
+/// dropped.
 #[derive(Clone)]
 pub struct Recorder {
     shared: Arc<Shared>,

@@ -16,8 +16,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ResolvesServerCert;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-/// Flags without effect, for [`daemon::flags::ignored`]. This port trusts no front proxy, caches no reviews, and reads
-/// no configuration from the cluster.
+/// Flags without effect, for [`daemon::flags::ignored_flags`]. This port trusts no front proxy, caches no reviews, and
+/// reads no configuration from the cluster.
 pub const IGNORED: &[(&str, &[&str])] = &[
     ("authentication-skip-lookup", &["true", "false"]),
     ("authentication-token-webhook-cache-ttl", &[]),
@@ -37,7 +37,7 @@ pub const IGNORED: &[(&str, &[&str])] = &[
     ("requestheader-username-headers", &[]),
 ];
 
-/// For [`daemon::flags::refused`].
+/// Upstream's flags for features that this port lacks, for [`daemon::flags::refused_flags`].
 pub const REFUSED: &[(&str, &[&str], &str)] = &[
     ("http2-max-streams-per-connection", &["0"], "the stream limits of the secure port are fixed"),
     ("tls-sni-cert-key", &[], "the secure port has one certificate; use --tls-cert-file"),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Below the API server's default limit of 250 streams per connection.
+/// This is below the API server's default limit of 250 streams per connection.
 const STREAMS_PER_CONNECTION: usize = 200;
 /// With this many full connections, further requests wait for a stream on the least busy one.
 const MAX_CONNECTIONS: usize = 32;

@@ -17,7 +17,7 @@ use crate::v1::*;
 
 /// Upstream's `runtimeRequestTimeout`.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Longer, because creating a sandbox includes its network setup.
+/// This is longer than other timeouts, because creating a sandbox includes its network setup.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
 /// A pull has no useful bound of its own; this one only catches a hung runtime.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);

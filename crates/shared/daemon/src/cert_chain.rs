@@ -18,7 +18,7 @@ use x509_parser::x509::{SubjectPublicKeyInfo, X509Version};
 
 use crate::crypto::PROVIDER;
 
-/// The same limit as webpki's.
+/// webpki has the same limit.
 const MAX_INTERMEDIATES: u32 = 6;
 
 /// Limits the work for one chain, because the peer chooses the intermediates.

@@ -122,7 +122,7 @@ pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
         .map(|NullAsEmpty(value)| value)
 }
 
-/// Formats an error of [`yaml`]. Errors that clients match on use the message of Go's decoder.
+/// Formats an error of [`parse_yaml`]. Errors that clients match on use the message of Go's decoder.
 pub fn yaml_error_message(error: &serde_saphyr::Error) -> String {
     match error.without_snippet() {
         serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {

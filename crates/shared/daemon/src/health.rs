@@ -51,14 +51,14 @@ type FallbackHandler = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<A
 type Authorizer = Arc<dyn Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 /// A response: status code, content type and body.
 pub type Answer = (StatusCode, &'static str, String);
-/// Takes the query.
+/// Renders a page from the request's query string.
 type Page = Arc<dyn Fn(&str) -> Answer + Send + Sync>;
 
 /// The credential that a client presented.
 #[derive(Clone)]
 pub enum Credential {
     Token(String),
-    /// In DER; the handshake has verified it.
+    /// A client certificate in DER, which the handshake has verified.
     Certificate(Vec<u8>),
 }
 
@@ -319,7 +319,7 @@ pub struct BoundSocket {
 }
 
 impl BoundSocket {
-    /// Needs a runtime.
+    /// Binds the address. Must be called in a tokio runtime.
     pub fn new(address: SocketAddr) -> anyhow::Result<BoundSocket> {
         Self::with_port_sharing(address, false)
     }
@@ -351,7 +351,7 @@ pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health
     let acceptor = tls.map(TlsAcceptor::from);
     while let Some(accepted) = token.run_until_cancelled(listener.accept()).await {
         let Ok((stream, peer)) = accepted else {
-            // Out of file descriptors, most likely: give others time to close theirs.
+            // The process is most likely out of file descriptors, so wait for some to be closed.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };

@@ -77,7 +77,6 @@ enum Shape {
     Struct(&'static str, Names),
 }
 
-/// Visits a collection as an option.
 struct Collection<V>(Shape, V);
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Collection<V> {

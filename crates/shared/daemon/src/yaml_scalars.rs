@@ -5,9 +5,9 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 /// How to rewrite a decimal number that is not a 64-bit integer, such as `08` or one with 20 digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OddDecimal {
-    /// As in Go, for a document without a type.
+    /// Reads it as a float, as Go does for a document without a type.
     Float,
-    /// For a document whose type may ask for a string there, which must keep its digits.
+    /// Reads it as a string, because the document's type may expect one there, which must keep its digits.
     Text,
 }
 
@@ -33,7 +33,8 @@ pub fn normalize(yaml: &str, odd_decimal: OddDecimal) -> String {
     out + &yaml[copied..]
 }
 
-/// A number that is too large, such as the commit `123e456`, or a keyword in mixed case.
+/// Whether a word must be read as a string: a number that overflows, such as the commit `123e456`, or a keyword in
+/// mixed case.
 fn is_text(word: &str) -> bool {
     let is_keyword =
         ["null", "true", "false", "yes", "no", "on", "off"].iter().any(|known| word.eq_ignore_ascii_case(known));

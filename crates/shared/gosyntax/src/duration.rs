@@ -75,7 +75,7 @@ pub fn signed(text: &str) -> Result<SignedDuration, Error> {
     unbounded(text).and_then(SignedDuration::try_from_nanos_i128).ok_or_else(|| Error::Invalid(text.to_owned()))
 }
 
-/// Deserializes a configuration field with [`signed`].
+/// Deserializes a configuration field with [`parse_signed`].
 pub fn deserialize_signed<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
     signed(&String::deserialize(from)?).map_err(D::Error::custom)
 }

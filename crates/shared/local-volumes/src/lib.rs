@@ -1,7 +1,8 @@
 //! Volumes of the built-in provisioner: the protocol between the PV controller, the kubelet and the `volumes` commands.
 //!
-//! A node keeps a [`Record`] of each directory, and lists the UIDs of their PVs in its [`HELD`] annotation. It deletes a
-//! directory only when [`decide`] says so. The controller keeps [`FINALIZER`] on the PV until the UID leaves that list.
+//! A node keeps a [`VolumeRecord`] of each directory, and lists the UIDs of their PVs in its
+//! [`NODE_VOLUMES_ANNOTATION`] annotation. It deletes a directory only when [`decide`] says so. The controller keeps
+//! [`FINALIZER`] on the PV until the UID leaves that list.
 //!
 //! [`limited`] describes volumes whose size is enforced, and [`moves`] how a volume changes its node or class.
 

@@ -1,7 +1,7 @@
 //! Volumes whose size is enforced. Each is an ext4 file system in a preallocated file, at the path of its PV.
 //!
-//! A kubelet publishes a [`Report`] of its free space. The scheduler and the provisioner subtract the volumes that it
-//! has not created yet.
+//! A kubelet publishes a [`CapacityReport`] of its free space. The scheduler and the provisioner subtract the volumes
+//! that it has not created yet.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,13 +14,12 @@ use serde::{Deserialize, Serialize};
 pub use crate::volume::LIMITED as PROVISIONER;
 use crate::volume::{CREATED, annotation, capacity, directory, format_bytes, node_name};
 
-/// Node annotation with a [`Report`] in JSON.
+/// Node annotation with a [`CapacityReport`] in JSON.
 pub const REPORT: &str = "local.coxswain.io/room";
 const MIB: u64 = 1 << 20;
 /// A smaller file system would be mostly journal.
 const MIN_IMAGE_BYTES: u64 = 16 * MIB;
 
-/// Whether the PV's size is enforced.
 pub fn is_limited(volume: &PersistentVolume) -> bool {
     annotation(volume, PROVISIONED_BY) == Some(PROVISIONER)
 }
@@ -30,14 +29,14 @@ pub fn image_bytes(capacity: u64) -> u64 {
     capacity.div_ceil(MIB).saturating_mul(MIB).max(MIN_IMAGE_BYTES)
 }
 
-/// Returns the node and the size of a limited PV in `parent` whose image has not been created yet.
+/// Returns the node and the size of a size-limited PV in `parent` whose image has not been created yet.
 pub fn pending_image<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(&'a str, u64)> {
     let is_pending = is_limited(volume) && annotation(volume, CREATED).is_none();
     (is_pending && directory(volume)?.parent() == Some(Path::new(parent))).then_some(())?;
     Some((node_name(volume)?, image_bytes(capacity(volume)?)))
 }
 
-/// A node's free space for limited volumes in one directory.
+/// A node's free space for size-limited volumes in one directory.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Room {
@@ -47,18 +46,19 @@ pub enum Room {
     Problem(String),
 }
 
-/// A node's room for limited volumes.
+/// A node's free space for size-limited volumes.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
 pub struct Report {
     /// Why the node cannot enforce sizes in any directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The default directory, and each one that has a volume. Nodes cannot read StorageClasses, so they know no others.
+    /// The free space in the default directory and in each that has a volume. Nodes cannot read StorageClasses, so they
+    /// know no other directories.
     pub directories: BTreeMap<String, Room>,
 }
 
-/// Why a node cannot take a limited volume.
+/// Why a node cannot take a size-limited volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The node cannot enforce sizes, for this reason.

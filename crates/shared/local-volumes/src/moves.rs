@@ -1,7 +1,8 @@
 //! The state of `volumes move`, and its requests to kubelets. See `docs/design/node.md`.
 //!
-//! The source PV holds a [`Move`] in its annotation [`MOVE`]. The target PV has [`INCOMING`] until it has replaced the
-//! source. The scheduler and the kubelet start no pod on a PV for which [`blocking_reason`] returns a reason.
+//! The source PV holds a [`Move`] in its annotation [`MOVE`]. The target PV has [`MOVE_SOURCE_ANNOTATION`] until it has
+//! replaced the source. The scheduler and the kubelet start no pod on a PV for which [`blocking_reason`] returns a
+//! reason.
 
 use std::time::Duration;
 
@@ -75,14 +76,15 @@ pub struct Move {
     /// The new storage request, if it changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<String>,
-    /// From `Switching` on, the reclaim policy that the source had.
+    /// The source's original reclaim policy. Set from the phase `Switching` on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// While `Switching`, the PVC to create.
+    /// The PVC to create in the phase `Switching`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim: Option<Value>,
-    /// While `Paused` with a verified copy and a `claim`, the source PV that decides for a group of PVCs. This move
-    /// switches if that one does in the same run, so that the volumes of a pod end up on one node.
+    /// When several PVCs move together, the source PV whose move leads the group. This move switches if that one does
+    /// in the same run, so that a pod's volumes end up on one node. Set while `Paused` with a verified copy and a
+    /// `claim`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows: Option<String>,
 }
@@ -123,7 +125,7 @@ pub fn reserved_name(volume: &PersistentVolume) -> Option<(&str, &str)> {
     Some((claim.namespace.as_ref()?, claim.name.as_ref()?))
 }
 
-/// Whether [`reserved_name`] is that of this PVC.
+/// Whether [`reserved_pvc_name`] is that of this PVC.
 pub fn reserves(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let own = claim.metadata.namespace.as_deref().zip(claim.metadata.name.as_deref());
     own.is_some() && reserved_name(volume) == own
@@ -156,7 +158,7 @@ pub struct Space {
     pub free_bytes: u64,
     /// The number of files and directories in the volume.
     pub files: u64,
-    /// How many it can have, or 0 if that is not known.
+    /// The number of files that the volume can hold, or 0 if that is unknown.
     pub max_files: u64,
 }
 

@@ -42,7 +42,7 @@ pub struct Record {
     pub access_modes: Vec<String>,
     /// Whether the PV has the type `local` instead of `hostPath`.
     pub is_local: bool,
-    /// Whether the path is the image file of a limited volume.
+    /// Whether the path is the image file of a size-limited volume.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_limited: bool,
     /// For a migrated record whose PV is not known yet: when the directory was created, in Unix seconds.
@@ -136,7 +136,6 @@ impl Record {
         }
     }
 
-    /// Describes a directory of which only the path is known.
     pub fn at(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into(), ..Self::default() }
     }

@@ -21,7 +21,7 @@ pub enum Step {
     Delete,
     /// Create the PVC.
     Create,
-    /// Mark the PVC as [`ACCEPTED`], and let pods use the target.
+    /// Mark the PVC as [`MOVED_TO_ANNOTATION`], and let pods use the target.
     Release,
     /// Wait for the PV controller to bind the PVC.
     Wait,

@@ -58,8 +58,8 @@ pub fn format_bytes(bytes: u64) -> String {
     format!("{}{name}", format!("{:.1}", bytes as f64 / unit as f64).trim_end_matches(".0"))
 }
 
-/// Returns the directory of a provisioned PV, or the image file of a limited one. A path that is not named after its PV
-/// is never created or deleted.
+/// Returns the directory of a provisioned PV, or the image file of a size-limited one. A path that is not named after
+/// its PV is never created or deleted.
 pub fn directory(volume: &PersistentVolume) -> Option<&Path> {
     let spec = volume.spec.as_ref().filter(|_| is_provisioned(volume))?;
     let path = Path::new(spec.local.as_ref().map(|it| &it.path).or(spec.host_path.as_ref().map(|it| &it.path))?);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
-/// Ten thousand services take seconds; longer than this is a hang.
+/// The rules of ten thousand Services take only seconds to apply, so a command that takes this long has hung.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,8 @@ pub(crate) async fn run_until(
         }
         Ok(Output { status: ExitStatus::default(), stdout, stderr: Vec::new() })
     };
-    // Both at once: a command may fill its output before it has read all of its input.
+    // Writing and reading run concurrently, because a command may fill its output pipe before it has read all its
+    // input.
     let work = async { tokio::join!(write, read).1.map_err(failed) };
     tokio::time::timeout(TIMEOUT, work).await.map_err(|_| Error::Timeout { command })?
 }

@@ -20,7 +20,7 @@ const CTA_ZONE: u16 = 18;
 const CTA_FILTER: u16 = 25;
 const CTA_FILTER_ORIG_FLAGS: u16 = 1;
 const FILTER_BY_PROTOCOL: u32 = 1 << 3;
-/// The most that the kernel sends at once.
+/// The largest netlink datagram that the kernel sends.
 const DATAGRAM_BYTES: usize = 32 << 10;
 
 /// Deletes the UDP flows of one IP family for which `is_stale` returns true, given the original destination and the

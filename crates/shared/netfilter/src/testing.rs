@@ -42,7 +42,7 @@ impl Namespace {
         Self { thread_id, jobs: Some(jobs), thread: Some(thread) }
     }
 
-    /// For `ip link set ... netns`.
+    /// Returns the argument that names this namespace in `ip link set ... netns`.
     pub fn id(&self) -> String {
         self.thread_id.to_string()
     }

@@ -1,11 +1,12 @@
 //! Encodes an object as its differences from a dictionary. Both are shorter than 64 KiB.
 //!
 //! A block is a series of steps: a count, that many literal bytes, and a copy. The last step has no copy. A copy is
-//! `length << 2 | source`, followed by an offset unless the source is [`ALIGNED`]. All numbers are varints.
+//! `length << 2 | source`, followed by an offset unless the source is [`COPY_AT_SAME_OFFSET`]. All numbers are varints.
 
 /// The shortest copy, and the number of bytes that are hashed to find one.
 const WORD: usize = 8;
-/// The copy continues in the dictionary, as if the bytes since the last such copy had replaced equally many.
+/// A copy without an offset. It continues in the dictionary, as if the bytes since the last such copy had replaced
+/// equally many there.
 const ALIGNED: usize = 0;
 const FROM_DICTIONARY: usize = 1;
 /// The copy repeats an earlier part of the object, and may overlap itself.
@@ -135,7 +136,6 @@ pub fn decode(mut block: &[u8], dictionary: &[u8], size: usize) -> Vec<u8> {
     }
 }
 
-/// Appends a varint.
 pub fn put(out: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -144,7 +144,7 @@ pub fn put(out: &mut Vec<u8>, mut number: usize) {
     out.push(number as u8);
 }
 
-/// Removes a varint from the front.
+/// Reads a varint and advances `block` past it.
 pub fn take(block: &mut &[u8]) -> usize {
     let (mut number, mut shift) = (0, 0);
     loop {

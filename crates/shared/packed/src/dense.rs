@@ -3,11 +3,12 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-/// Shorter strings stay in the text.
+/// Base64 strings shorter than this are not decoded, and stay in the JSON text.
 const MIN_BASE64_BYTES: usize = 1024;
-/// Strings are decoded in pieces, each of which fills one of jemalloc's size classes. Whole, they would waste an eighth.
+/// Strings are decoded in pieces of this size, which is one of jemalloc's size classes. A single allocation would waste
+/// about an eighth.
 const PIECE_BYTES: usize = 16 << 10;
-/// Helm encodes a release, and the Secret encodes that again.
+/// Base64 can be nested: Helm encodes a release, and the Secret encodes that again.
 const MAX_LAYERS: usize = 2;
 
 /// A compressed object, such as a CRD or a Helm release.

@@ -1,8 +1,8 @@
 //! Compresses objects in memory, using an earlier, similar object as the dictionary.
 //!
 //! Replicas of a workload differ in little more than names, UIDs and times. Each object can be unpacked by itself, and
-//! a dictionary is freed with its last user. Large objects need none: see [`Dense`] and [`Splice`]. No packed form is
-//! ever written to disk or sent to a peer.
+//! a dictionary is freed with its last user. Large objects need none: see [`CompressedJson`] and [`VersionDelta`]. No
+//! packed form is ever written to disk or sent to a peer.
 
 mod delta;
 mod dense;
@@ -22,10 +22,11 @@ const SIZES: Range<usize> = 256..60_000;
 const SLOTS: u64 = 256;
 /// Dictionaries per set, so that workloads whose objects have the same size do not displace each other.
 const WAYS: usize = 4;
-/// A dictionary is added whenever the users of one have taken this many times its size, to follow the workload.
+/// A new dictionary is added whenever the objects compressed with one have taken this many times its size. Dictionaries
+/// thus follow changes in the workload.
 const RENEWAL: usize = 8;
 
-/// Boxed, so that each object holds a thin pointer.
+/// The bytes are boxed, so that each object holds a thin pointer.
 type Dictionary = Arc<Box<[u8]>>;
 
 /// Compressed bytes.
@@ -89,7 +90,8 @@ impl Packer {
             self.buffer.clear();
             delta::put(&mut self.buffer, size);
             delta::encode(object, dictionary, index, &mut self.buffer);
-            // The worse an object fits, the likelier it crosses the limit and becomes a dictionary.
+            // An object that compresses badly adds more here, and so is likelier to cross the limit and become a
+            // dictionary.
             *produced += self.buffer.len();
             if self.buffer.len() <= size / 2 && *produced < RENEWAL * size {
                 let packed = Packed { dictionary: dictionary.clone(), block: self.buffer[..].into() };
@@ -107,7 +109,7 @@ impl Packer {
     }
 }
 
-/// Sizes share a slot if they agree in their four highest bits.
+/// Returns the dictionary set for an object. Sizes share a set if their four highest bits are equal.
 fn slot(group: &[u8], size: usize) -> u64 {
     let mut hasher = DefaultHasher::new();
     (group, size.ilog2(), size >> (size.ilog2() - 3)).hash(&mut hasher);

@@ -8,16 +8,16 @@ use memchr::memmem;
 
 /// The length of the sample by which a shared range is found.
 const PROBE_BYTES: usize = 256;
-/// Each level halves what is left to compare, and takes linear time.
+/// Limits the recursion of the comparison. Each level halves what is left to compare, and takes linear time.
 const MAX_DEPTH: usize = 5;
-/// A splice keeps its base alive, so it must need nearly all of it.
+/// At most one byte in this many may differ from the base, because a delta keeps all of its base in memory.
 const MAX_DIFFERENT_SHARE: usize = 8;
 
 /// The differences of an object from a base, which the caller keeps.
 #[derive(Debug, Default)]
 pub struct Splice {
     own: Vec<u8>,
-    /// Each step takes so many of the own bytes, and then a range of the base.
+    /// Each step copies a number of the delta's own bytes, and then a range of the base.
     steps: Vec<(usize, Range<usize>)>,
 }
 

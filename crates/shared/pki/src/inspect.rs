@@ -11,7 +11,6 @@ use x509_parser::prelude::FromDer;
 
 use crate::error::Error;
 
-/// The fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
     pub common_name: String,

@@ -65,7 +65,7 @@ pub struct Subject {
 struct Request {
     subject: Subject,
     names: Vec<SanType>,
-    /// In DER, as they are signed.
+    /// The subject in DER, as it is signed.
     raw_subject: Vec<u8>,
     raw_key: Vec<u8>,
 }
@@ -201,7 +201,6 @@ fn serial_number() -> Result<SerialNumber, Error> {
     Ok(SerialNumber::from_slice(&bytes))
 }
 
-/// The members of a DER sequence.
 fn members(der: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let all = yasna::parse_der(der, |reader| reader.collect_sequence_of(|member| member.read_der()));
     all.map_err(|error| Error::Parse(error.to_string()))
@@ -211,7 +210,6 @@ fn sequence(members: &[Vec<u8>]) -> Vec<u8> {
     yasna::construct_der(|writer| writer.write_sequence(|all| members.iter().for_each(|der| all.next().write_der(der))))
 }
 
-/// Encodes a DER certificate as PEM.
 pub fn in_pem(der: &[u8]) -> String {
     key::to_pem("CERTIFICATE", der)
 }

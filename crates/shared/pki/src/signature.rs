@@ -42,7 +42,7 @@ pub(crate) fn verify(
     if is_valid { Ok(()) } else { Err(X509Error::SignatureVerificationError) }
 }
 
-/// Verifies the signature of an RSA key of at least 1,024 bits. Nothing may be trusted because of it.
+/// Verifies a signature by an RSA key of at least 1,024 bits. Such a key may be weak, so this must not establish trust.
 pub(crate) fn verify_small_rsa(
     key: &SubjectPublicKeyInfo<'_>,
     algorithm: &AlgorithmIdentifier<'_>,

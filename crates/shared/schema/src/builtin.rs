@@ -1,4 +1,4 @@
-//! The model of the built-in kinds: structure and descriptions from the generated types, merge facts from a table.
+//! The model of the built-in kinds: structure and descriptions from the generated types, merge settings from a table.
 
 mod betas;
 mod facts;
@@ -15,7 +15,7 @@ use crate::node::{Definition, Gvk, Node, Shape};
 #[derive(Debug)]
 pub struct Schemas {
     definitions: BTreeMap<Arc<str>, Arc<Definition>>,
-    /// Sorted by kind; each node refers to the definition, so that error texts know its name.
+    /// The kinds in sorted order. Each node refers to its definition, so that error messages can name it.
     kinds: Vec<(Gvk, Node)>,
 }
 
@@ -46,7 +46,7 @@ impl Schemas {
         self.kind(&gvk.group, &gvk.version, &gvk.kind)
     }
 
-    /// By name: `io.k8s.api.apps.v1.Deployment`.
+    /// Finds a definition by its name, such as `io.k8s.api.apps.v1.Deployment`.
     pub fn definition(&self, name: &str) -> Option<&Arc<Definition>> {
         self.definitions.get(name)
     }

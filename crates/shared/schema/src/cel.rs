@@ -109,7 +109,7 @@ pub struct Expression {
     tree: Arc<Tree>,
     /// Whether it has enough list and map literals to nest a value deeper than the stack allows.
     may_nest_deeply: bool,
-    /// Upstream knows the types of its variables, which affects the cost of overloaded functions.
+    /// Whether upstream knows the types of this expression's variables, which affects the cost of overloaded functions.
     is_typed: bool,
 }
 
@@ -125,12 +125,10 @@ impl Expression {
         &self.text
     }
 
-    /// Returns whether the expression refers to this variable.
     pub(crate) fn names(&self, name: &str) -> bool {
         self.tree.references().variables().contains(&name)
     }
 
-    /// Evaluates a boolean expression.
     pub fn holds(&self, with: &Variables) -> Result<bool, EvaluationError> {
         match self.evaluate(with)? {
             Value::Bool(answer) => Ok(answer),
@@ -205,7 +203,7 @@ pub struct Variables {
     names: BTreeMap<String, Value>,
     pub(crate) shapes: Shapes,
     lazy: Lazy,
-    /// Maps in which a missing key stands for an empty map.
+    /// The maps in which a missing key evaluates to an empty map instead of an error.
     lenient: Vec<Map>,
     spent: Cell<usize>,
     /// The part of [`COST_BUDGET`] that is no longer available.
@@ -213,7 +211,7 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// Variables whose evaluations run out of budget after a little work.
+    /// Returns bindings whose evaluations run out of budget after a little work.
     pub(crate) fn quick() -> Self {
         Self { spent: Cell::new(budget::QUICK_ALREADY_SPENT), ..Self::default() }
     }

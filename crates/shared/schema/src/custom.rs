@@ -41,7 +41,7 @@ pub struct Custom {
     /// The schema of the fields that every object has: `apiVersion`, `kind` and `metadata`. Other fields are untyped.
     envelope: Node,
     compiled: OnceLock<Compiled>,
-    /// The source of a [deferred](Self::deferred) schema.
+    /// The source of a schema that is [compiled on first use](Self::new_lazy).
     deferred: Option<Deferred>,
     has_ratcheted: AtomicBool,
 }
@@ -211,7 +211,7 @@ impl Custom {
         self.default(&mut object).map_or_else(|_| pruned(), |()| object)
     }
 
-    /// Returns true only if [`Self::refreshed`] would change nothing. It does not copy the object.
+    /// Returns true only if [`Self::prune_and_default`] would change nothing. It does not copy the object.
     pub fn is_current(&self, stored: &Value) -> bool {
         stored["metadata"].as_object().is_none_or(metadata::is_well_formed) && current::is_current(stored, self.root())
     }
@@ -247,7 +247,7 @@ impl Custom {
         self.check_status(object, old, Effort::Full)
     }
 
-    /// Like [`Self::is_quickly_valid`], for a write to `/status`.
+    /// Like [`Self::is_valid_within_budget`], for a write to `/status`.
     pub fn is_status_quickly_valid(&self, object: &Value, old: &Value) -> bool {
         self.is_quick(object, Some(old)) && self.check_status(object, old, Effort::Quick).is_empty()
     }
@@ -279,8 +279,8 @@ impl Custom {
         self.check_rules(Effort::Full, object, Some(old)).ratcheted
     }
 
-    /// Returns whether any validation has ratcheted a rule. For most kinds none does, and [`Self::ratcheted`] can be
-    /// skipped.
+    /// Returns whether any validation has ratcheted a rule. For most kinds none does, and [`Self::ratcheted_errors`]
+    /// can be skipped.
     pub fn has_ratcheted(&self) -> bool {
         self.has_ratcheted.load(Ordering::Relaxed)
     }
@@ -308,7 +308,8 @@ impl Custom {
         errors
     }
 
-    /// Evaluates the CEL rules. The objects are copied only if a rule can read the fields that [`Self::seen_by_rules`] changes.
+    /// Evaluates the CEL rules. The objects are copied only if a rule can read the fields that
+    /// [`Self::with_names_only_metadata`] changes.
     fn check_rules(&self, effort: Effort, object: &Value, old: Option<&Value>) -> rules::RuleErrors {
         let root = self.root();
         let has_rules = |name| root.member(name).is_some_and(Subschema::has_rules);

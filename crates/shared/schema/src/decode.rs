@@ -32,7 +32,7 @@ pub enum FieldValidation {
 }
 
 impl FieldValidation {
-    /// `None` for an unknown value; the empty string is the default.
+    /// Returns `None` for an unknown value. The empty string selects the default.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "" | "Warn" => Some(Self::Warn),

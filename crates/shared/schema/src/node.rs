@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 
-/// group, version, kind
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Gvk {
     pub group: Arc<str>,
@@ -20,13 +19,13 @@ impl Gvk {
         Self { group: group.into(), version: version.into(), kind: kind.into() }
     }
 
-    /// From an object's `apiVersion` and `kind`.
+    /// Parses an object's `apiVersion` and `kind`.
     pub fn from_type(api_version: &str, kind: &str) -> Self {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         Self::new(group, version, kind)
     }
 
-    /// `v1` or `apps/v1`
+    /// Returns the `apiVersion`, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
     }
@@ -40,11 +39,11 @@ pub struct Node {
 
 #[derive(Clone, Debug)]
 pub enum Shape {
-    /// Anything at all: RawExtension, JSON, FieldsV1.
+    /// Any JSON value, as in RawExtension, JSON and FieldsV1.
     Any,
     Scalar(Scalar),
     List(Box<Node>),
-    /// String keys to values of one type.
+    /// A map from strings to values of one type.
     Map(Box<Node>),
     Object(Box<Object>),
     Ref(Arc<Definition>),
@@ -67,7 +66,7 @@ pub enum Scalar {
 
 #[derive(Clone, Debug, Default)]
 pub struct Object {
-    /// Sorted by name.
+    /// The fields, sorted by name.
     pub fields: Vec<Field>,
     /// The whole object is replaced when it is applied.
     pub atomic: bool,
@@ -88,11 +87,10 @@ pub struct Field {
     /// The default that the schema declares.
     pub default: Option<Box<Value>>,
     pub node: Node,
-    /// `None` for most fields.
+    /// How the field is merged. Most fields have no such settings.
     pub merge: Option<Box<Merge>>,
 }
 
-/// How a field's value is merged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Merge {
     pub list: Option<ListType>,
@@ -114,7 +112,8 @@ pub enum ListType {
     Map,
 }
 
-/// `x-kubernetes-patch-strategy`; a list without `merge` is replaced, a map only with `replace`.
+/// The value of `x-kubernetes-patch-strategy`. A list is replaced unless it has `merge`, and a map only if it has
+/// `replace`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Strategy {
     pub merge: bool,
@@ -136,12 +135,12 @@ impl Definition {
         self.node.get().expect("every definition is filled in before the model is handed out")
     }
 
-    /// `DeploymentSpec`
+    /// Returns the name without its package, such as `DeploymentSpec`.
     pub fn short_name(&self) -> &str {
         self.name.rsplit('.').next().unwrap_or_default()
     }
 
-    /// As Go names the type: `v1.DeploymentSpec`.
+    /// Returns the type's name in Go, such as `v1.DeploymentSpec`.
     pub(crate) fn go_name(&self) -> &str {
         match self.name.rmatch_indices('.').nth(1) {
             Some((at, _)) => &self.name[at + 1..],

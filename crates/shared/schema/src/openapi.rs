@@ -27,7 +27,6 @@ pub use v3_fragments::v3_fragment;
 #[derive(Clone, Copy, Debug)]
 pub struct Release<'a>(pub &'a str);
 
-/// The OpenAPI version of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dialect {
     V2,
@@ -85,7 +84,7 @@ impl Release<'_> {
             "info": {"title": "Kubernetes", "version": self.0},
             "components": {"securitySchemes": {"BearerToken": bearer_token()}},
         });
-        // `json!` would copy them.
+        // The large members are moved in afterwards, because `json!` would copy them.
         document["paths"] = paths;
         document["components"]["schemas"] = definitions;
         bytes(&document)

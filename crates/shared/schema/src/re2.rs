@@ -13,7 +13,7 @@ use regex::{Error, Regex, RegexBuilder};
 
 use alphabet::Alphabet;
 
-/// Size classes. The `regex` crate reveals the size of a compiled pattern only by whether it fits a limit.
+/// The size classes in bytes. The `regex` crate reveals the size of a compiled pattern only by whether it fits a limit.
 const SIZES_BYTES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
 /// The size limit of the pattern cache. When it is exceeded, the cache is cleared.
 const MAX_CACHE_BYTES: usize = 256 << 20;
@@ -137,7 +137,7 @@ impl Pattern {
         self.regex.is_match(&self.spell(text))
     }
 
-    /// Hands the matches to `read`.
+    /// Calls `read` with an iterator over the matches.
     pub(crate) fn find_all<'t, R>(
         &self,
         text: &'t str,

@@ -45,7 +45,7 @@ impl Config {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// `HOST:PORT`.
+    /// A TCP address, as `HOST:PORT`.
     Tcp(String),
     /// A path, or an abstract name after a NUL byte.
     Unix(String),

@@ -1,6 +1,6 @@
 //! Watches the NetworkPolicies and, only while there are any, the objects that they refer to; keeps the table up to date.
 //! After a restart, the table is not changed until all of them are listed, so the previous rules stay in effect.
-//! The wait for peers is limited by [`Handover`].
+//! The wait for the watches of peer pods is limited by [`PeerSyncTransition`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) struct Enforcer {
     marks: Marks,
     /// Marks packets even while there are no policies, for the filter on the VXLAN devices.
     pub(crate) always_marks: bool,
-    /// Chains of the pod network that are part of the table.
+    /// Further nftables chains that the pod network needs, which are written into the policy table.
     extra_chains: String,
     applied: watch::Sender<Option<Plan>>,
     metrics: PolicyMetrics,
@@ -212,7 +212,7 @@ impl Enforcer {
         self.watches.get_or_insert_with(|| PolicyWatches::start(&self.node_name, &self.watcher)).synced().await;
     }
 
-    /// Returns the plan to enforce, or `None` to keep the table of the last process.
+    /// Returns the rules to enforce, or `None` to keep the nftables table of the previous process.
     fn plan(&mut self) -> Option<Plan> {
         let nodes = self.nodes.as_ref().map(Informer::list).unwrap_or_default();
         match &mut self.watches {
@@ -221,7 +221,7 @@ impl Enforcer {
         }
     }
 
-    /// Waits for a change, or for the end of the grace period for unlisted peers.
+    /// Waits for a change, or for the end of the grace period for peers whose watch has not synced.
     async fn plan_outdated(&self) {
         let changed = self.watcher.wake.notified();
         if let (Some(watches), Some(deadline)) = (&self.watches, self.handover.deadline()) {

@@ -81,7 +81,7 @@ impl Watcher {
         let informer =
             watcher.watch(api, config, pods::trim, |old, new| pods::relevant_fields(old) == pods::relevant_fields(new));
         let (listing, scope) = (informer.clone(), scope.clone());
-        // Handlers are not called at the end of a list.
+        // Informer handlers are not called when the initial list ends, so this task triggers that sync.
         tokio::spawn(async move {
             while tokio::time::timeout(SLOW_LIST, listing.synced()).await.is_err() {
                 tracing::error!(?scope, "timed out listing pods for NetworkPolicies; check API server connectivity");
@@ -106,7 +106,7 @@ pub(super) struct PolicyWatches {
     own: PodWatch,
     peers: BTreeMap<Scope, PodWatch>,
     planner: Planner,
-    /// The origin of the planner's clock.
+    /// The instant from which the monotonic times passed to the planner are measured.
     pub started: Instant,
     _stop: DropGuard,
 }
@@ -149,7 +149,7 @@ impl PolicyWatches {
         let synced = synced.map(|(scope, watch)| (scope.clone(), watch.informer.list())).collect();
         let decision = self.planner.plan(policies, &namespaces, &cidrs, &own, &synced, self.started.elapsed());
         if self.peers.extract_if(.., |scope, _| !decision.watches.contains(scope)).count() > 0 {
-            // This plan may have a pod whose deletion a stopped watch had yet to deliver.
+            // Sync again: these rules may include a pod whose deletion a watch that was just stopped never delivered.
             self.watcher.wake.notify_one();
         }
         if decision.watches.contains(&Scope::ALL) && !self.peers.contains_key(&Scope::ALL) {

@@ -22,7 +22,7 @@ const IPV6_NEXT_HEADER: u32 = 20;
 const IPV6_SOURCE: u32 = 22;
 /// Neighbor discovery is valid only with this hop limit.
 const HOP_LIMIT_255: Match<'_> = Bytes(21, &[255]);
-/// Hop-by-hop, routing, fragment, authentication and destination options. They would hide an ICMPv6 header.
+/// The IPv6 hop-by-hop, routing, fragment, authentication and destination headers, which could hide an ICMPv6 header.
 const EXTENSION_HEADERS: [u8; 5] = [0, 43, 44, 51, 60];
 const ICMPV6: Match<'_> = Bytes(IPV6_NEXT_HEADER, &[58]);
 const ROUTER_ADVERTISEMENT: Match<'_> = Bytes(54, &[134]);
@@ -35,9 +35,9 @@ const ADVERTISED_TARGET: u32 = 62;
 pub enum Slot {
     /// Checks the source addresses of what a pod sends, or the mark of what a tunnel receives.
     Source,
-    /// Blocks pods on their way out. On a port this runs before netfilter, and on the bridge after its prerouting hook.
+    /// Blocks traffic that pods send. It runs before netfilter on a port, and after the prerouting hook on the bridge.
     FromPods,
-    /// Runs on a port after netfilter.
+    /// Filters traffic to a pod. It runs on the pod's bridge port, after netfilter.
     ToPod,
 }
 
@@ -76,7 +76,7 @@ pub fn tunnel() -> Program {
     program.otherwise(Drop)
 }
 
-/// Starts a program that passes what nftables has seen, and ARP, which it never sees.
+/// Starts a program that passes packets with the nftables mark `bit`, and ARP, which bypasses nftables.
 fn passing_marked(bit: u32) -> Program {
     let mut program = Program::default();
     program.rule(&[Mark(bit)], Pass);

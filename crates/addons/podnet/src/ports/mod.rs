@@ -87,7 +87,7 @@ impl Ports {
                 on_safe();
             }
             let result = result.and(gate.set_open(is_safe));
-            // Pin the MAC after opening the gate, because every sandbox that the gate refuses can reset it to zeros.
+            // Pin the bridge's MAC only once sandboxes are admitted, because each failed CNI ADD can reset it to zeros.
             let result = result.and(self.pin_bridge_mac().await);
             warning.set(result.as_ref().err().map(|error| format!("{error:#}")));
             tokio::select! {
@@ -146,7 +146,7 @@ impl Ports {
         result
     }
 
-    /// Attaching our filters removed the bandwidth plugin's. A failure here does not affect isolation.
+    /// Restores the bandwidth plugin's redirects, which our filters displaced. A failure does not affect isolation.
     async fn restore_egress_limits(&mut self, ports: &BTreeMap<u32, Attachment>) {
         let shaped = std::mem::take(&mut self.shaped);
         for (link, port) in ports.iter().filter(|(link, _)| self.attached.contains_key(&(**link, Slot::Source))) {
@@ -162,7 +162,7 @@ impl Ports {
         }
     }
 
-    /// Removes the filters that an earlier run attached, and repairs the bridge if its gate refused the first pod.
+    /// Removes the filters that an earlier run attached, and repairs the bridge's MAC if the first CNI ADD failed.
     pub async fn detach_all(mut self) -> anyhow::Result<()> {
         let ports = self.results.read(&self.bridge).unwrap_or_default();
         for link in ports.into_keys().chain(if_nametoindex(self.bridge.as_str())) {

@@ -10,10 +10,10 @@ use ipnet::IpNet;
 use nix::net::if_::if_nametoindex;
 use serde_json::Value;
 
-/// The default of libcni, which containerd does not let users change.
+/// libcni's default cache directory, which containerd does not let users change.
 pub const DIRECTORY: &str = "/var/lib/cni/results";
 
-/// How the bandwidth plugin names its devices.
+/// The bandwidth plugin's devices have names with this prefix.
 const SHAPER_PREFIX: &str = "bwp";
 
 /// A pod's connection to the bridge.
@@ -21,7 +21,7 @@ const SHAPER_PREFIX: &str = "bwp";
 pub struct Attachment {
     /// The name of the host's end of the veth pair.
     pub link: String,
-    /// `namespace/name`.
+    /// The pod, as `namespace/name`.
     pub pod: Option<String>,
     pub mac: [u8; 6],
     pub ips: Vec<IpAddr>,

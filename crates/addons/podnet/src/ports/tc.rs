@@ -28,7 +28,7 @@ const TCA_ACT_OPTIONS: u16 = 2;
 const TCA_MIRRED_PARMS: u16 = 2;
 const TCA_EGRESS_REDIR: u32 = 1;
 const TC_ACT_STOLEN: u32 = 4;
-/// The redirect runs after the filters of every [`Slot`], because no later filter sees a redirected frame.
+/// The redirect runs after the filters of every [`FilterSlot`], because no later filter sees a redirected frame.
 const REDIRECT_PRIORITY: u32 = 3;
 
 /// Adds a filter, or replaces it atomically.
@@ -69,7 +69,7 @@ async fn add_filter(handle: &Handle, mut filter: TcMessage, program: &Program, e
 }
 
 /// Replaces an `ingress` qdisc, such as the bandwidth plugin's. It has no egress hook, and that plugin's filter takes
-/// every frame before ours could see it. [`redirect`] restores that filter's effect.
+/// every frame before ours could see it. [`redirect_to_ifb`] restores that filter's effect.
 async fn add_qdisc(handle: &Handle, link: u32) -> io::Result<()> {
     let qdisc = |kind: &str| message(link, kind, TcHandle::INGRESS, CLSACT);
     let added = request(handle, NewQdisc(qdisc("clsact")), NLM_F_CREATE).await;

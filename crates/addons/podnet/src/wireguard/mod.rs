@@ -17,12 +17,12 @@ use crate::routes::Netlink;
 use crate::{bridge, sysctl};
 use peers::Remotes;
 
-/// Not WireGuard's usual 51820, which a VPN on the host may use.
+/// The UDP port. It differs from WireGuard's usual 51820, which a VPN on the host may use.
 const PORT: u16 = 51844;
 const DEVICE: &str = "cox-wg";
 /// The mark of connections that reached a pod through a node's address, outside the tunnel.
 const OUTSIDE_MARK: u32 = 0x80;
-/// WireGuard's, UDP's and IP's headers, over IPv4 and over IPv6.
+/// The size of the WireGuard, UDP and IP headers, over IPv4 and over IPv6.
 const OVERHEAD_BYTES: [u32; 2] = [32 + 8 + 20, 32 + 8 + 40];
 const ETHERNET_MTU: u32 = 1500;
 

@@ -31,7 +31,7 @@ const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 const HOSTS_TABLE: u32 = PORT as u32;
 /// This priority puts our rules before those of Tailscale and of the main table.
 const RULE_PRIORITY: u32 = 5184;
-/// The metrics identify our routes.
+/// These route metrics distinguish our routes from those of other programs.
 const TUNNEL_METRIC: u32 = 1;
 const UNREACHABLE_METRIC: u32 = PORT as u32;
 
@@ -109,7 +109,7 @@ fn destination(route: &RouteMessage) -> Option<(u32, IpNet)> {
     [MAIN_TABLE, HOSTS_TABLE].contains(&table).then_some((table, to))
 }
 
-/// Makes exactly the packets from `sources` use the table of control-plane hosts, unless they have [`OUTSIDE_MARK`].
+/// Makes only packets from `sources` use the table of control-plane hosts, unless they have [`OUTSIDE_TUNNEL_MARK`].
 pub async fn set_rules(netlink: &Netlink, sources: &[IpNet]) -> anyhow::Result<()> {
     let (rules, mut missing) = (netlink.handle.rule(), sources.to_vec());
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {

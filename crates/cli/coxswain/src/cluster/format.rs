@@ -1,12 +1,12 @@
-//! The `version` of `cluster.json`. It holds the settings that an earlier release must not ignore, because each release
-//! refuses a number that it does not know.
+//! The `version` of `cluster.json`. Settings that an earlier release must not ignore are encoded in this number,
+//! because each release refuses a number that it does not know.
 
 use anyhow::Context as _;
 use features::Version;
 
 use super::{Cluster, FORMAT_VERSION};
 
-/// Each number, with the cluster's Kubernetes version and whether it has `--kubeadm-security`. No record has number 3.
+/// Maps each format number to a Kubernetes version and whether `--kubeadm-security` is set. Number 3 is unused.
 const FORMATS: [(u32, Version, bool); 4] = [
     (FORMAT_VERSION, Version::V1_36, false),
     (4, Version::V1_36, true),

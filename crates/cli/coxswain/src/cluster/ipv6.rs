@@ -13,7 +13,6 @@ impl Prefix {
         Ipv6Addr::new(0xfd63, 0x6f78, 0x7300 | u16::from(self.0), subnet, 0, 0, 0, host.into())
     }
 
-    /// The network of the bridge.
     pub fn nodes(self) -> Ipv6Net {
         Ipv6Net::new_assert(self.host(0, 0), 64)
     }

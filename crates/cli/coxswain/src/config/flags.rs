@@ -120,7 +120,7 @@ impl UpArgs {
         }
     }
 
-    /// Applies every flag but `--config` and the [switches](Self::switches), and validates the result.
+    /// Applies every flag but `--config` and the [switches](Self::requested_switches), and validates the result.
     pub(crate) fn apply(&self, mut config: Config) -> anyhow::Result<Config> {
         let flags = self.clone();
         config.nodes = flags.nodes.or(config.nodes);

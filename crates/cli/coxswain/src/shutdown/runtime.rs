@@ -18,7 +18,6 @@ use crate::steps::Progress;
 /// How long containerd may take to start, or to list its containers.
 pub const LIST_DEADLINE: Duration = Duration::from_secs(15);
 const LIST_RETRY: Duration = Duration::from_millis(100);
-/// The exit code of a container that got SIGKILL.
 const KILLED: i32 = 137;
 
 struct Runtime<'a> {

@@ -10,7 +10,7 @@ use crate::order::{Action, Order};
 use crate::report::Phase;
 
 const SEEDS: u64 = 200;
-/// Faults happen only in the first of these periods.
+/// A run has this many ticks with injected faults, followed by a period without faults.
 const FAULTY_TICKS: i64 = 200;
 const CALM_TICKS: i64 = 600;
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 pub const IMAGE: &str = "docker.io/library/traefik:v3.7.20";
 /// The value that removes the image setting.
 pub const DEFAULT_IMAGE: &str = "default";
-/// Records the image that we set last, which tells it from one that the administrator has set.
+/// Records the image that we set last, which distinguishes it from one that the administrator has set.
 pub const APPLIED: &str = "addons.coxswain.io/applied-image";
 /// The pinned image of the releases that did not record it.
 const UNRECORDED: &str = "docker.io/library/traefik:v3.7.1";
@@ -14,7 +14,7 @@ const UNRECORDED: &str = "docker.io/library/traefik:v3.7.1";
 #[derive(Debug, PartialEq)]
 pub(crate) struct Choice {
     pub image: String,
-    /// The value of [`APPLIED`].
+    /// The value of [`APPLIED_IMAGE_ANNOTATION`].
     pub applied: String,
     pub warning: Option<String>,
 }
@@ -31,7 +31,7 @@ pub fn of(daemon_set: &Value) -> Option<&str> {
     daemon_set["spec"]["template"]["spec"]["containers"][0]["image"].as_str()
 }
 
-/// `keeps_live` holds back a new pinned image. It has no effect on a configured one.
+/// With `keeps_live`, the running image is not replaced by a newer pinned one. A configured image always applies.
 pub fn choose(configured: Option<&str>, live: Option<&Value>, keeps_live: bool) -> Choice {
     let ours = |image: &str| Choice { image: image.to_owned(), applied: image.to_owned(), warning: None };
     let (running, applied) = match (configured, live.and_then(|live| Some((of(live)?, live)))) {

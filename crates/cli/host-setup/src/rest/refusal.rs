@@ -19,10 +19,10 @@ const MARKERS: [&str; 7] = [
 ];
 /// The time between two checks for a refusal.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// A webhook may take 30 s to fail.
+/// This exceeds the longest timeout of an admission webhook, which is 30 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The error of a write that admission refused, or delayed beyond the client's [limit](Api::with_write_limit).
+/// A write that admission refused, or delayed beyond the client's [limit](Api::with_write_time_limit).
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Refused(pub(super) String);

@@ -1,7 +1,7 @@
 //! The passes that copy and verify a volume.
 //!
-//! All data is compared by checksum while the pods still run. During the pause, only the files that have changed since
-//! are compared again, and then the metadata of the whole tree.
+//! All data is compared by checksum while the pods still run. After they are stopped, only the files that have changed
+//! since are compared again, and then the metadata of the whole tree.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
@@ -118,7 +118,7 @@ pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
     if last.messages.iter().any(|line| ["No space left", "not supported"].iter().any(|text| line.contains(text))) {
         check_exit_code(last, &[VANISHED])?;
     }
-    // Copying and syncing more data now shortens the pause.
+    // Copying and syncing more data now shortens the time for which the pods are stopped.
     run("quick", None)?;
     kubelets.call::<u64>(&job.state.node, &job.state.target, "finish")?;
     Ok(is_verified)

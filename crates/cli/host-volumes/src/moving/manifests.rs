@@ -58,7 +58,6 @@ pub fn target(
     volume
 }
 
-/// Returns the PVC that replaces `old`.
 pub fn claim(old: &Value, state: &Move) -> Value {
     let mut new = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {}, "spec": old["spec"]});
     for field in ["name", "namespace", "labels", "annotations", "ownerReferences", "managedFields"] {

@@ -135,7 +135,7 @@ struct Mover<'a> {
     api: &'a Api,
     options: &'a Options,
     kubelets: &'a Kubelets,
-    /// The PVCs that the user asked for, as opposed to those that follow them.
+    /// The PVCs that the user asked for, as opposed to those that move only because they share a pod.
     named: &'a BTreeSet<String>,
     results: Vec<(Value, String)>,
 }
@@ -198,7 +198,7 @@ impl<'a> Mover<'a> {
         Ok(settled)
     }
 
-    /// Takes the jobs from `Copying` to `Switching`, and returns when the pause began.
+    /// Takes the jobs from `Copying` to `Switching`, and returns the time at which their pods were paused.
     fn copy_and_commit(&self, jobs: &mut [Job<'a>]) -> anyhow::Result<Instant> {
         let verified = jobs.iter().map(|job| copy::online(self.kubelets, job)).collect::<anyhow::Result<Vec<_>>>()?;
         let keys = BTreeSet::from_iter(jobs.iter().map(|job| job.key.clone()));

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Short, because pods are paused during most waits.
+/// The interval is short, because the PVC's pods are stopped during most waits.
 const POLL: Duration = Duration::from_millis(100);
 
 pub fn volume_path(name: &str) -> String {

@@ -104,7 +104,7 @@ impl Member {
         size.or(local_volumes::request(&self.claim)).unwrap_or_default()
     }
 
-    /// Whether anything but its node changes.
+    /// Whether the PVC needs a new volume even if it stays on its node.
     fn changes(&self) -> bool {
         self.is_resumed
             || self.state.class != class_of(&self.claim)
@@ -190,7 +190,7 @@ fn find_node<'a>(nodes: &'a [Node], name: &str) -> anyhow::Result<&'a Node> {
         .with_context(|| format!("node {name} not found"))
 }
 
-/// Returns the schedulable node with the most room.
+/// Returns the schedulable node with the most free space.
 fn choose<'a>(
     nodes: &'a [Node],
     except: Option<&str>,
@@ -216,7 +216,7 @@ fn report_of(node: &Node) -> anyhow::Result<Report> {
     Report::of(&node.metadata).context("its kubelet must be upgraded")
 }
 
-/// Checks that the limited volumes fit, and returns the node's room for the first member, if that is known.
+/// Checks that the size-limited volumes fit, and returns the node's free space for the first PVC, if that is known.
 fn room_on(
     node: &Node,
     members: &[Member],

@@ -35,7 +35,7 @@ pub struct Node {
 /// The source of a request to change the address.
 #[derive(Clone, Copy, Debug)]
 pub enum Request<'a> {
-    /// kube-certs, on its own. Only a worker's detected addresses are replaced, once the host no longer has them.
+    /// kube-certs acts unprompted. It replaces only a worker's detected addresses, once the host has lost them.
     Automatic(Option<&'a Record>),
     /// The operator, who may specify addresses. Other addresses are replaced if the host no longer has them.
     Command(&'a [IpAddr]),

@@ -58,7 +58,7 @@ fn take(host: &Host, series: &Series, now: Timestamp) -> anyhow::Result<()> {
     File::open(BACKUPS)?.sync_all()?;
     let secrets = verified.with_context(|| format!("{} failed verification, so nothing was pruned", file.display()))?;
     println!("[backup] saved {} and decrypted its {secrets} Secrets", file.display());
-    // Read only now, so that a mistake in the settings does not prevent the local backup.
+    // The settings are read last, so that a mistake in them does not prevent the local backup.
     let settings = Settings::read(settings::PATH.as_ref())?;
     super::delete(BACKUPS, &series.expired(super::list(BACKUPS), &name, settings.retention()))?;
     let Some(s3) = &settings.s3 else { return Ok(()) };

@@ -115,7 +115,7 @@ pub fn since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec
 
 /// Raises the times before which certificates are revoked, and deletes the removed workers, whose Nodes would keep
 /// their daemon and WireGuard keys valid.
-/// Here and below, `later` has the newest backup first.
+/// `later` has the newest backup first.
 fn removed_nodes(restored: &BackupState, later: &[BackupState], own: &str, now: Timestamp) -> Vec<Change> {
     let (config, mut merged, mut changes) = (restored.object(CONFIG), restored.object(CUTOFFS), Vec::new());
     if config.is_null() {

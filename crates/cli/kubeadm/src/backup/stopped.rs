@@ -54,7 +54,7 @@ pub fn save(host: &Host, archive: &Path) -> anyhow::Result<()> {
 /// After a failure, `directory` has the archive or the snapshot, if it got that far.
 fn export(host: &Host, archive: &Path, directory: &Path) -> anyhow::Result<()> {
     ensure!(host.has_store(), "this host is not configured as a store member");
-    // The package's program, because the running release may be too old to run a member alone.
+    // Use the package's kube-store, because the running release may be too old to run a member alone.
     let program = std::env::current_exe()?.with_file_name("kube-store");
     let draft = directory.join("unverified.tar");
     Rebuild::open(STORE.as_ref(), &program.to_string_lossy())?.export(|snapshot| {

@@ -52,7 +52,7 @@ struct CertsDaemon {
     serving: serving::ServingAddresses,
     /// The readiness of this host's kube-dns, or `None` before the first result.
     dns: Arc<addons::ProbeResult>,
-    /// The UID of the last offer of backups.
+    /// The UID of the last Secret in which a node that is being reset offered its backups.
     handover: serde_json::Value,
 }
 
@@ -169,7 +169,7 @@ impl CertsDaemon {
         let (host, known) = (&self.host, ClusterState::cached_or_empty());
         let refreshed = self.refresh_cluster_state(&known);
         let state = refreshed.as_ref().unwrap_or(&known);
-        // First, so that a renewal keeps the Node's address. If that is refused, the configured one is still renewed.
+        // Do this first, so that a renewal keeps the Node's address as a SAN. A refusal does not stop the renewal.
         let serving = if refreshed.is_ok() { self.serving.sync(host, &state.servers, written) } else { Ok(()) };
         let renewed = renew::ensure(host, &state.servers, Renew::Due, None, written);
         self.restart(&known, state)?;

@@ -17,7 +17,7 @@ const FAILURE_THRESHOLD: u32 = 3;
 /// How long a change is retried before it is left to the main loop of kube-certs.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Probes in the background. Stores each change in `known`, publishes it, and calls `changed`.
+/// Probes in the background. Stores each change in `result`, publishes it, and calls `changed`.
 pub fn probe(host: &Host, result: Arc<ProbeResult>, changed: impl Fn() + Send + 'static) {
     let (server, domain) = (host.at(53), host.cluster.networking.dns_domain.clone());
     let (health_endpoint, host) = (health_endpoint(host), host.clone());

@@ -64,7 +64,7 @@ fn follow(host: &Host) -> anyhow::Result<()> {
     let (moves, new) = address_change::plan(host, Request::Automatic(record.as_ref()))?;
     let Some(record) = record.filter(|_| !moves.is_empty()) else { return Ok(()) };
     println!("changing the node address from {moves}");
-    // This comes first, because nothing is repeated once the new address is written.
+    // Update the firewall first, because nothing is retried once the new address is written.
     firewall::update(&firewall::traffic(&new)).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
     address_change::write(&new, &moves, record.pinned)?;
     let units = Vec::from_iter(daemons::names(&new).into_iter().filter(|unit| *unit != CERTS_UNIT));

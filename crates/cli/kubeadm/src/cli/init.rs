@@ -319,7 +319,7 @@ impl Restore {
         self.local.fill(&mut host, None)?;
         host.complete_endpoint();
         let mut run = self.steps.complete(Run::default());
-        // A drill's static pods could claim the address of the running cluster.
+        // In a trial restore, static pods such as kube-vip could take the address of the running cluster.
         if run.skip_phases.iter().any(|phase| phase == "upload-config/fence") {
             run.skip_phases.push("kubelet-start/static-pods".to_owned());
         }

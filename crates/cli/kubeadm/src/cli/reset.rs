@@ -66,7 +66,7 @@ impl Reset {
         if (phase.is_none() || is_cleanup || phase.as_deref() == Some("preflight")) && !skips("preflight") {
             preflight()?;
         }
-        // A fenced node is not a member of the recovered cluster.
+        // A fenced node has no membership to remove, because its cluster was recovered without it.
         let mut has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_set();
         let is_checked = phase.is_none() && !skips("preflight") && !skips("remove-etcd-member");
         if is_checked && !has_nothing_to_leave && !removal::can_leave(&host)? {

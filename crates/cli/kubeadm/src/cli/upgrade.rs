@@ -292,7 +292,7 @@ impl Apply {
             .without(&before)?
             .run_within(&timeouts, now, dry_run)?;
         let transition = state.upgrade(&name);
-        // A move alone restarts only the daemons whose version changes.
+        // Changing only the Kubernetes version restarts just the daemons whose version changes.
         if moving.is_none() || transition.from != name {
             upgrade::apply(&transition, &new, &timeouts, dry_run)?;
             last.run_within(&timeouts, &new, dry_run)?;

@@ -207,7 +207,6 @@ impl Host {
         [self.address().ip()].into_iter().chain(self.second_address)
     }
 
-    /// Returns the host's address with this port.
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.address().ip(), port)
     }

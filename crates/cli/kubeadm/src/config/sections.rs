@@ -20,7 +20,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Defines a section in which every field has a default, and unknown fields are rejected. The fields listed as
-/// `besides` are read into [`Run`], or checked by `ignored_fields`.
+/// `besides` are read into [`RunOptions`], or checked by `ignored_fields`.
 macro_rules! section {
     ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty = $default:expr),* $(,)? } $(besides $($other:ident),*)?) => {
         $(#[$doc])*
@@ -307,7 +307,7 @@ section!(Timeouts {
     control_plane_component_health_check: SignedDuration = SignedDuration::from_mins(2),
     #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     kubelet_health_check: SignedDuration = SignedDuration::from_mins(2),
-    /// Long enough for a leader election.
+    /// The default is long enough to outlast a leader election.
     #[serde(rename = "kubernetesAPICall")]
     #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     api_call: SignedDuration = SignedDuration::from_mins(2),
@@ -376,7 +376,7 @@ pub struct PreflightOptions {
     pub ignore_preflight_errors: Vec<String>,
 }
 
-/// Selects the document from which a command takes its [`Run`] settings. A file may contain all three.
+/// Selects the document from which a command takes its [`RunOptions`] settings. A file may contain all three.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Init,

@@ -9,7 +9,7 @@ use super::finding::{Finding, names};
 use super::proxies;
 use super::runner::Check;
 
-/// `coxswain why -A` shows the others.
+/// At most this many faults are printed. `coxswain why -A` shows all of them.
 const MAX_FAULTS: usize = 8;
 /// The part of the time limit that is left for printing.
 const MARGIN: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use host_setup::files;
 
-/// Half of the time between two heartbeats of the store.
+/// The slowest acceptable fsync, which is half of the store's Raft heartbeat interval.
 const MAX_SYNC: Duration = Duration::from_millis(50);
 /// Below these, a file system counts as full. The kubelet's eviction thresholds usually apply much earlier.
 const MIN_BYTES: u64 = 100 << 20;

@@ -2,7 +2,7 @@
 
 /// A check that returns a text with this prefix did not run.
 const SKIPPED: &str = "skipped: ";
-/// The most names that [`names`] lists.
+/// The most names that [`abbreviate_names`] lists.
 const MAX_NAMES: usize = 5;
 
 /// Only `Fail` changes the exit code.
@@ -38,7 +38,7 @@ impl Finding {
         Self::new(Status::Skip, reason)
     }
 
-    /// Worth knowing during an incident, but possibly intended.
+    /// Reports something that matters during an incident, but may be intended.
     pub fn warn(text: impl Into<String>) -> Self {
         Self::new(Status::Warn, text)
     }

@@ -26,7 +26,7 @@ use super::finding::Finding;
 use super::runner::Check;
 use crate::runtime;
 
-/// The parts of the time limit that follow the start of the pods.
+/// The time that is reserved, after the pods have started, for the traffic checks and for deleting the pods.
 const TRAFFIC: Duration = Duration::from_millis(3500);
 const CLEANUP: Duration = Duration::from_millis(2500);
 /// The time limit of a request that only explains a failure.

@@ -20,7 +20,6 @@ impl Check {
     }
 }
 
-/// Which findings are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Show {
     All,

@@ -9,7 +9,6 @@ use super::finding::Finding;
 use crate::cluster_state::ClusterState;
 use crate::config::Host;
 
-/// The flags that may depend on the host.
 const PER_HOST: [&str; 4] = ["advertise-address", "bind-address", "external-hostname", "secure-port"];
 
 pub fn check(host: &Host) -> anyhow::Result<String> {
@@ -32,7 +31,7 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
     Ok("all API servers have the same flags".to_owned())
 }
 
-/// Takes each server's name and `/flagz` page. A flag that only some releases have is no difference.
+/// Takes each server's name and `/flagz` page. A flag that only some releases have is ignored.
 fn differences(pages: &[(String, String)]) -> Vec<String> {
     let mut flags = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
     for (server, page) in pages {

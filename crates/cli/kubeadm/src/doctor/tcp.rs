@@ -1,4 +1,4 @@
-//! Tells a closed port from one behind a firewall.
+//! Distinguishes a closed TCP port from one that a firewall blocks.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;

@@ -25,7 +25,7 @@ fn support(object: &Value) -> &Value {
     &object["metadata"]["annotations"][SUPPORT_ANNOTATION]
 }
 
-/// Encrypted and protobuf Leases are left to the quiet period. Upstream's servers renew theirs every ten seconds.
+/// Encrypted and protobuf Leases are skipped. `--quiet-period` catches upstream's servers, which renew every 10 s.
 fn is_of_old_server(lease: &Value, now: Timestamp) -> bool {
     let renewed = lease["spec"]["renewTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
     lease["metadata"]["labels"]["apiserver.kubernetes.io/identity"] == "kube-apiserver"

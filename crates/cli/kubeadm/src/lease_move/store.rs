@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 use super::plan::State;
 use crate::config::External;
 
-/// Below etcd's default limits of a transaction.
+/// These batch sizes stay below etcd's default limits for one transaction.
 const BATCH_KEYS: i64 = 100;
 const BATCH_BYTES: usize = 512 << 10;
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
-/// Writes in flight while the revision is raised, and between two compactions of them.
+/// While the revision is raised: the number of concurrent writes, and the number of writes between compactions.
 const CONCURRENT_WRITES: i64 = 256;
 const WRITES_PER_COMPACTION: i64 = 250_000;
 
@@ -124,7 +124,7 @@ impl LeaseStore {
         Ok(())
     }
 
-    /// Returns the key of a Lease that was written after the marker.
+    /// Returns the key of a Lease that was written after this store's Leases were frozen.
     pub(crate) async fn written_since_marker(&self) -> anyhow::Result<Option<String>> {
         let newer = GetOptions::new().with_prefix().with_keys_only().with_min_mod_revision(self.marker_revision + 1);
         let found = self.get(self.key("leases/"), newer).await?;

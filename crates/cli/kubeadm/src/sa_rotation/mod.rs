@@ -68,7 +68,7 @@ pub fn apply_stage(api: &Api, host: &Host) -> anyhow::Result<()> {
     }
     system::retry(TIMEOUT / 12, || is_loaded(host, host.address(), &rotation))?;
     if rotation.stage != Stage::Trust {
-        // It reads the key only at startup, and its controllers hold tokens.
+        // Restart the controller manager: it reads the key only at startup, and its controllers hold tokens.
         system::reset_start_limit(&["kube-controller-manager"]);
         system::systemctl("try-restart", &["kube-controller-manager"])?;
     }

@@ -22,9 +22,9 @@ use crate::members;
 
 /// An unreachable peer delays the start of a control-plane node by this much.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Followed by an epoch, or by the time of a restore, whose value lists the addresses of the old members.
+/// A key prefix, followed by an epoch or the time of a restore. A restore's value lists the old members' addresses.
 const EPOCHS: &str = "/coxswain.io/superseded-epochs/";
-/// Followed by the time of a restore. The value is the address of a member of the restored store.
+/// A key prefix, followed by the time of a restore. The value is the address of a member of the restored store.
 const NOTICES: &str = "/coxswain.io/restore-notices/";
 /// For how long after a restore its notice is sent.
 const NOTICE_PERIOD: SignedDuration = SignedDuration::from_hours(90 * 24);
@@ -172,7 +172,6 @@ impl Downtimes {
         self.0.truncate(MAX_DOWNTIMES);
     }
 
-    /// Whether the member was down at this time.
     pub fn include(&self, time: Timestamp) -> bool {
         self.0.iter().any(|it| it.contains(&time))
     }

@@ -11,7 +11,7 @@ use super::quorum::Members;
 use crate::members::{self, CLIENT_PORT, PEER_PORT};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer than an election.
+/// This is longer than a Raft leader election takes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The message for a member of a different store.
@@ -23,7 +23,7 @@ pub const OTHER_CLUSTER: &str = "belongs to a different cluster, possibly after 
 pub struct Unhealthy {
     /// The state of the quorum, and of each member that does not work.
     pub problem: String,
-    /// Names only commands that can succeed in this state.
+    /// The suggested repair, which names only commands that can succeed in this state.
     pub fix: &'static str,
 }
 

@@ -11,7 +11,7 @@ use host_setup::system::in_parallel;
 use crate::members::{self, CLIENT_PORT, PEER_PORT};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than the period in which each host asks its peers whether it is fenced.
+/// This is longer than the interval at which each control-plane host connects to its peers to check if it is fenced.
 const LISTEN_TIME: Duration = Duration::from_secs(5);
 const MAX_CALLS: usize = 128;
 
@@ -48,7 +48,6 @@ impl State {
     }
 }
 
-/// Whether something accepts connections at this address.
 pub fn accepts(at: SocketAddr) -> bool {
     TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok()
 }

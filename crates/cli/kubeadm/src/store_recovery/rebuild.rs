@@ -52,20 +52,20 @@ impl Rebuild {
         self.data_dir.join(WORK).join(name)
     }
 
-    /// Passes a snapshot of the stopped member to `keep`. It has every entry of the member's log, committed or not.
+    /// Passes a snapshot of the stopped member to `save`. It has every entry of the member's log, committed or not.
     pub fn export(&self, save: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let exported = self.with_copy(|client| self.snapshot(client).and_then(|snapshot| save(&snapshot)));
         if is_unfinished(&self.data_dir) { exported } else { exported.and(self.clean_up()) }
     }
 
-    /// Like [`Rebuild::export`], but leaves a snapshot for [`Rebuild::prepare`] that fences the members of `epoch`.
+    /// Like [`Self::export_snapshot`], but leaves [`Self::prepare_new_store`] a snapshot that fences `epoch`'s members.
     pub fn export_superseding(
         &self,
         epoch: &str,
         save: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.with_copy(|client| {
-            // The kept snapshot lacks the key: if this run is abandoned, restoring it must not fence a running cluster.
+            // Save without the fencing key: if this run is abandoned, a restore must not fence a running cluster.
             save(&self.snapshot(client)?)?;
             quota::disarm(client)?;
             blocking(client.put(fence::key(epoch), "see kubeadm recover quorum", None))?;

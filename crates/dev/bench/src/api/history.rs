@@ -15,7 +15,7 @@ use crate::load;
 use crate::measure::{Round, median};
 use crate::process::Usage;
 
-/// With the warm-up, this keeps the last batch of history out of the other server's round.
+/// This pause and the warm-up let a server write its last batch of history before the other server is measured.
 const SETTLE: Duration = Duration::from_millis(600);
 
 /// Runs the selected write benchmarks for `rounds` rounds on each server, and prints the comparison.

@@ -138,7 +138,7 @@ impl<'a> Bench<'a> {
     async fn row(&mut self, name: &'static str, unit: &'static str, count: usize, mut clients: Clients) -> Result<()> {
         self.progress.set_message(format!("{name}, {count} clients, {} pods", self.memory.objects));
         let usage = || Ok((self.server.usage()?, Usage::of(std::process::id())?));
-        // Concurrent writes share WAL syncs, so many take no longer than one.
+        // Writes never count as slow: concurrent ones share WAL syncs, so many take no longer than one.
         let writes = self.flags.kinds.iter().any(|kind| kind.name == name && kind.writes);
         let measured = if !writes && is_slow(&mut clients, self.flags.window()).await? {
             load::once(&mut clients, usage).await

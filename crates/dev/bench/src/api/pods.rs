@@ -11,7 +11,6 @@ use super::connection_for;
 /// The number of clients that create the pods concurrently.
 pub const WRITERS: usize = 128;
 pub const NAMESPACES: usize = 10;
-/// The number of values of the label `app`.
 const APPS: usize = 100;
 
 #[derive(Debug, Clone, Copy)]

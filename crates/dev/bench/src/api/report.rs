@@ -30,7 +30,7 @@ impl Row {
         if self.unit == "ms" { round.p50_ms } else { round.per_second }
     }
 
-    /// The peer's value, and how many times better ours is.
+    /// Returns the value of the other API server, and how many times better ours is.
     fn compared(&self) -> Option<(f64, f64)> {
         let unit = if self.unit == "ms" { Unit::Milliseconds } else { Unit::PerSecond };
         let peer = self.value_of(self.peer.as_ref()?);

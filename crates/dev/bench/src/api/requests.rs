@@ -1,4 +1,4 @@
-//! The request benchmarks. Each is one row of [`KINDS`].
+//! The request benchmarks. Each is one row of [`BENCHMARKS`].
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -78,7 +78,7 @@ const fn write(name: &'static str, source: RequestSource) -> Kind {
     Kind { writes: true, ..one(name, source) }
 }
 
-/// The rows that create objects come last, because they change the lists.
+/// The benchmarks that create objects come last, because the new objects would change the list benchmarks.
 pub const KINDS: &[Kind] = &[
     list("list", JSON),
     list("list-protobuf", PROTOBUF),

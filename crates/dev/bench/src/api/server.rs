@@ -135,7 +135,7 @@ impl Server {
     /// Starts a daemon with the permissions that it has in a cluster, and with `--kubeconfig` before its other flags.
     pub fn start_daemon(&self, binary: &Path, flags: &[String]) -> Result<Process> {
         let name = binary.file_name().context("the binary path has no file name")?.to_string_lossy();
-        // `hollow` acts for all nodes.
+        // `hollow` acts for all nodes, so it needs the group `system:masters`.
         let leaf = Leaf::client(&format!("system:{name}"), (name == "hollow").then_some("system:masters"));
         let identity = Authority::load(&self.ca)?.issue(&leaf, Timestamp::now())?;
         let server = format!("https://{}", self.address);

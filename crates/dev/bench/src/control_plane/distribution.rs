@@ -66,7 +66,7 @@ fn output(binary: &Path, flag: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// An old etcd can keep upstream's API server from serving consistent lists from its cache.
+/// Rejects an old etcd, which can keep upstream's API server from serving consistent lists from its cache.
 fn check_etcd(version: &str) -> Result<()> {
     let number = version.rsplit(' ').next().unwrap_or_default();
     let parts: Vec<u32> = number.split(['.', '-']).map_while(|part| part.parse().ok()).collect();

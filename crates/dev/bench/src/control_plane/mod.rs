@@ -265,7 +265,7 @@ impl ControlPlane {
 
     async fn stop_daemons(self) -> Result<tempfile::TempDir> {
         self.stop_kubelets();
-        // A server waits for its open connections.
+        // Close the connections first, because a server that is shutting down waits for them.
         drop((self.api, self.store_connections));
         for (daemon, process) in self.daemons.into_inner().into_iter().rev() {
             let stopped = tokio::time::timeout(STOP_TIMEOUT, process.stop()).await;

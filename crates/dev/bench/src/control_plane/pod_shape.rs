@@ -20,7 +20,7 @@ pub enum PodShape {
 }
 
 impl PodShape {
-    /// Returns a pod template with the label `app`.
+    /// Returns a pod template whose label `app` has this value.
     pub fn template(self, app: &str) -> Value {
         if self == Self::Chart {
             let text = CHART_POD.replace("$APP", app).replace("$CHECKSUM", &checksum(app));

@@ -27,7 +27,7 @@ pub async fn until(connection: &Connection, path: &str, count: usize, condition:
     follow(connection, &format!("{path}{and}watch=1"), count, on_event).await
 }
 
-/// Waits until a watch has delivered `count` new objects.
+/// Waits until a watch has delivered `count` ADDED events.
 pub async fn added(connection: &Connection, watch: &str, count: usize) -> Result<()> {
     let mut seen = 0;
     let on_event = |line: &[u8]| {

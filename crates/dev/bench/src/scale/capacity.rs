@@ -132,10 +132,10 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
     let reset = || run.record.replace_with(|old| Record { quota_bytes: old.quota_bytes, ..Record::default() });
     reset();
     fill::grow(run, nodes, nodes * sizes.pods_per_node, sizes.services).await?;
-    // Frequent lists would be a fixed load that takes a larger share from the slower side.
+    // Pods are listed rarely, because that fixed load would cost the slower of the two control planes a larger share.
     let ends_early = !sizes.settings.keep_going;
     let plan = |duration, kills| Churn { duration, rate: sizes.rate, list_period: 10 * SECOND, kills, ends_early };
-    // Ending early would fail the step without its further attempts.
+    // This period never ends early, because that would fail the step before its remaining attempts.
     let steady = Churn { ends_early: false, ..plan(Duration::from_secs(sizes.seconds), Vec::new()) };
     let mut checks = run_and_check(run, &steady, |_| true).await?;
     for _ in 1..sizes.attempts {

@@ -37,7 +37,7 @@ pub(super) async fn run(run: &Run<'_>, churn: &Churn) -> Result<()> {
         events::verify(run, &before).await
     };
     let finished = timeout(VERIFY_TIMEOUT, Box::pin(finishing)).await.context("timed out checking the Events");
-    // A lost Deployment is one reason why rollouts would not finish.
+    // Verify the writes even if the rollouts do not finish, because a lost Deployment could be the reason.
     let verifying = async {
         durability::verify(run).await?;
         check_nodes(run, &before).await

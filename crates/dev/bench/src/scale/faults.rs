@@ -103,7 +103,7 @@ async fn measure_kill(run: &Run<'_>, daemon: Daemon) -> Result<Kill> {
     })
 }
 
-/// Waits for a leader that is restarting after an outage.
+/// Reads the counters, and retries while the scheduler or controller manager is restarting after an outage.
 async fn counters(run: &Run<'_>) -> Result<Counters> {
     let retrying = async {
         loop {

@@ -41,7 +41,7 @@ impl Sample {
     }
 }
 
-/// The recovery from one kill. Shared nodes have no counters.
+/// The recovery after one daemon was killed. Hollow nodes that share a connection report no counters.
 #[derive(Serialize)]
 pub struct Kill {
     pub daemon: Daemon,

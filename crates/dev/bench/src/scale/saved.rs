@@ -46,7 +46,7 @@ pub(super) async fn resume<'a>(flags: &'a Flags, distribution: &Distribution, di
         run.plane.start_nodes(sizes.nodes, HEARTBEAT_SECONDS).await?;
         until_pods_are_set_up(&run).await?;
         run.plane.start_controllers()?;
-        // Its metrics are served only once it has started.
+        // Wait until the controller manager has started, which is when it serves its metrics.
         while run.plane.counters().await.is_err() {
             sleep(SECOND).await;
         }

@@ -21,7 +21,7 @@ pub fn scaled((count, make): Pods, nodes: usize) -> Pods {
     ((count * nodes / NODES).max(1), make)
 }
 
-/// The priority of pods that may preempt.
+/// The priority of pods that may preempt others.
 pub const HIGH: i32 = 10;
 
 const ZONE: &str = "topology.kubernetes.io/zone";

@@ -43,7 +43,6 @@ pub struct Flags {
 /// With churn, a node and an unschedulable pod are added or removed after this many decisions.
 const CHURN_INTERVAL: usize = 100;
 
-/// The result of a workload.
 struct Measured {
     pods: usize,
     bound: usize,

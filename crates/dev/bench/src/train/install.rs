@@ -11,7 +11,7 @@ use crate::control_plane::requests::{merge_patch, post};
 use crate::versus::operator_scenarios::{SECRETS, release, upgrade};
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-/// Enough for the store and the watch cache to treat the CRD as a large object.
+/// With this many components, the store and the watch cache treat the CRD as a large object.
 const COMPONENTS: usize = 40;
 
 /// Installs operator `n`, upgrades its release, and uses its kind.

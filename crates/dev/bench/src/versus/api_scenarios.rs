@@ -71,7 +71,7 @@ pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let cost = measure(plane, Row::PodCreate, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
     let mut figures =
         Figures::from([(Row::PodCreate, Figure { value: cost.cpu_ms.values().sum(), details: cost.details })]);
-    // Memory comes before the lists, whose garbage would count against upstream.
+    // Measure memory before the list requests, because their uncollected garbage would inflate upstream's figure.
     if flags.wants_any(&[Row::Memory, Row::AnonymousMemory]) {
         sleep(Duration::from_secs(flags.sizes.settle_seconds)).await;
         figures.extend(memory(plane, Row::Memory, Row::AnonymousMemory)?);

@@ -129,7 +129,7 @@ pub async fn measure(
 ) -> Result<Cost> {
     quiet(plane).await?;
     let (stored_before, counted_before) = (plane.api.events(EVENTS).await?, plane.counters().await?);
-    // Upstream collects the garbage of those requests in the background.
+    // Let upstream's Go garbage collector clean up after the requests above, so that its CPU time is not measured.
     sleep(SECOND).await;
     let profile = plane.record_profile(&row.name()).await?;
     plane.api.take_latencies().await;

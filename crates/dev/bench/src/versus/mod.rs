@@ -35,10 +35,10 @@ const SHARED_FLAGS: &[(Daemon, &str)] = &[
     (ApiServer, "--max-mutating-requests-inflight=1000"),
     // Our default; upstream's is 5.
     (ControllerManager, "--concurrent-replicaset-syncs=64"),
-    // See `NO_HEARTBEATS`.
+    // Nodes that send no heartbeats (see `NO_HEARTBEATS`) must not be marked as unreachable.
     (ControllerManager, "--node-monitor-grace-period=48h"),
 ];
-/// A Lease renewal interval, in seconds. A fixed heartbeat load would take a larger share from the slower side.
+/// A Lease renewal interval that turns heartbeats off. Their fixed load would cost the slower control plane more.
 const NO_HEARTBEATS: u64 = 24 * 60 * 60;
 
 /// Compare Coxswain's control plane with upstream's

@@ -14,12 +14,12 @@ use crate::control_plane::requests::{merge_patch, post};
 use crate::control_plane::{ControlPlane, Counters, Daemon, HEARTBEAT_SECONDS, NodeMode, PerDaemon, SECOND};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-/// Enough that background work is a small part of the CPU time.
+/// This many events are delivered, so that background work is a small part of the CPU time.
 const WATCH_EVENTS: usize = 200_000;
 const MAX_SERVICE_UPDATES: usize = 500;
 const DELIVERY_POLL: Duration = Duration::from_millis(10);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A side that serves a smaller share of the renewals that were due is overloaded.
+/// A control plane that serves a smaller share of the renewals that were due is overloaded.
 const MIN_RENEWAL_SHARE: f64 = 0.8;
 
 /// Averages over a period in which nodes only send heartbeats.
@@ -100,7 +100,7 @@ fn renewal_ms(counted: &Counters, share: f64) -> Option<f64> {
     found.map(|(ms, _)| ms.into())
 }
 
-/// Updates a Service that every node watches. Each update is delivered before the next, so no side can batch them.
+/// Updates a Service that every node watches. Each update is delivered before the next, so no server can batch them.
 pub(super) async fn watch_events(plane: &ControlPlane, sizes: &Sizes) -> Result<Figures> {
     let nodes = sizes.connected_nodes;
     plane.api.send(post(SERVICES, &json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}}))).await?;

@@ -23,7 +23,7 @@ use crate::control_plane::ControlPlane;
 use crate::control_plane::requests::{merge_patch, post};
 use crate::measure::median;
 
-/// The cost of the last CRDs is compared with that of the ones after this number.
+/// The CRDs that follow this many are the baseline with which the cost of the last CRDs is compared.
 const EARLY_CRDS: usize = 100;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Helm stores a release compressed. This is 100 kB in base64.
@@ -68,7 +68,7 @@ fn stages(originals: usize, count: usize) -> [Range<usize>; 4] {
     [0..early, early..early + originals, early + originals..late, late..count]
 }
 
-/// Creates the CRDs one by one, each once the one before is in discovery, so that no side can batch its work.
+/// Creates the CRDs one by one, each once the one before is in discovery, so that no server can batch its work.
 pub(super) async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
     let (mut each, mut total) = (Vec::new(), 0.0);
     for stage in stages(set.len(), count) {

@@ -225,7 +225,7 @@ impl Comparison {
         Self { row, ours: Side::new(row, ours), peer: (!peer.is_empty()).then(|| Side::new(row, peer)) }
     }
 
-    /// A side that lost Events did less work than the other, so the ratio would be unfair.
+    /// A control plane that lost Events did less work than the other, so the ratio would be unfair.
     pub fn stored_all_events(&self) -> bool {
         self.peer.iter().chain([&self.ours]).flat_map(|side| &side.missing_events).all(|missing| *missing == 0)
     }

@@ -18,7 +18,7 @@ use crate::control_plane::requests::{merge_patch, post};
 use crate::control_plane::{ControlPlane, Daemon, Distribution, Options, SECOND, positive, rounded};
 use crate::interrupts::run_until_signal;
 
-/// The object history would otherwise grow for an hour.
+/// These flags limit the object history, which would otherwise grow for an hour.
 const FLAGS: &[(Daemon, &str)] =
     &[(Daemon::ApiServer, "--history-retention=5m"), (Daemon::ApiServer, "--event-ttl=5m")];
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The store workloads. Each has one file and one row of [`KINDS`].
+//! The store workloads. Each has one file and one row of [`WORKLOADS`].
 
 mod lease;
 mod mixed;

@@ -28,7 +28,7 @@ use crate::flags::Flags;
 
 /// After a failed dial, a node's requests fail with the same error for this long.
 const REDIAL_DELAY: Duration = Duration::from_millis(100);
-// These four are client-go's.
+// These four constants have client-go's values.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const INITIAL_MAX_STREAMS: usize = 100;
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -110,7 +110,7 @@ pub struct Pool {
     source: Option<Ipv4Addr>,
     tls: TlsConnector,
     open: RefCell<Vec<Slot>>,
-    /// Locked while dialing.
+    /// The time and error of the last failed dial. The lock is held while dialing.
     failed_dial: Mutex<Option<(Instant, ErrorKind)>>,
     connected: RefCell<Weak<GaugeGuard>>,
 }

@@ -280,9 +280,9 @@ impl Worker {
     /// Runs as a separate task, because the watch event that aborts the worker can arrive before the response.
     async fn delete(mut self: Box<Self>) {
         self.watched.clear();
-        // A grace period of zero, and the UID as a precondition.
+        // The DeleteOptions set a grace period of zero, and the UID as a precondition.
         let options = message().integer(1, 0).with(2, message().with(1, &*self.uid)).envelope("v1", "DeleteOptions");
-        // The pod's entry holds the other reference.
+        // Retry while the node still has the pod, whose `WorkerHandle` holds the other reference to `progress`.
         while Rc::strong_count(&self.progress) > 1 {
             match self.node.api.call(Request::protobuf(Method::DELETE, &self.path, options.clone())).await {
                 Ok(_) => {

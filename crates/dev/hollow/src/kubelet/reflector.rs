@@ -42,7 +42,7 @@ enum State {
     Watch,
 }
 
-/// The reaction to the end of a request.
+/// What the reflector does after a list or watch request has ended.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     Now(State),

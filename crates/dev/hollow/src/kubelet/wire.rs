@@ -36,7 +36,7 @@ impl<'a> Message<'a> {
     pub fn all(self, number: u32) -> impl Iterator<Item = Self> {
         let mut rest = self.0;
         let fields = std::iter::from_fn(move || {
-            // prost allocates its errors.
+            // Stop at the end before decoding, because prost would allocate an error there.
             rest.first()?;
             let (number, wire_type) = decode_key(&mut rest).ok()?;
             let length = match wire_type {

@@ -31,7 +31,7 @@ pub struct SignInRequest {
 impl Provider {
     pub fn of(metadata: &Metadata) -> Self {
         let Metadata { issuer, authorization_endpoint, jwks_uri, scopes_supported, .. } = metadata;
-        // AD FS has the same field, but more scopes.
+        // AD FS also sets `microsoft_multi_refresh_token`, but lists more scopes than Entra ID v1.
         let is_entra_v1 = metadata.microsoft_multi_refresh_token && *scopes_supported == ["openid"];
         let has_dex_paths = jwks_uri.strip_prefix(issuer.trim_end_matches('/')) == Some("/keys")
             && authorization_endpoint.as_str().ends_with("/auth");

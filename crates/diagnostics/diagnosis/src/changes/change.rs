@@ -102,7 +102,7 @@ fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culpr
     let states = timeline.states(cx, culprit.position);
     let change = &timeline.changes[culprit.position];
     let (object, operation, is_redacted) = (object(change), operation(change), change.flag("/redacted"));
-    // The history has neither the labels and annotations of a Secret, nor `managedFields`.
+    // Find the manager in the live object: the history lacks `managedFields`, and a Secret's labels and annotations.
     let current = managed_by::read(cx, &object);
     let last = states.as_ref().map(|[.., last]| last).filter(|_| !is_redacted);
     let manager = current.as_ref().or(last).and_then(Manager::of);
@@ -116,7 +116,7 @@ fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culpr
     if let Some(harm) = risk::undo_harm(&object.kind, operation, &culprit.fields, Some(problem.cause)) {
         summary += &format!(". No undo is offered, because it {harm}");
     } else if problem.cause == Cause::StaleConfiguration {
-        // The new values are probably the intended ones.
+        // No undo is offered: the pod has stale configuration, and the new values are probably the intended ones.
     } else if let Some(manager) = &manager {
         let place = manager.place_of(cx, &Vec::from_iter(culprit.fields.iter().map(|field| field.text("/after"))));
         summary += &advise_revert_via_manager(manager, place, &timeline.changes, culprit, problem);

@@ -54,7 +54,7 @@ pub struct Culprit {
     pub fields: Vec<Value>,
 }
 
-/// The changes of users, oldest first.
+/// The changes that users made, oldest first.
 pub struct Timeline {
     pub changes: Vec<Value>,
     /// Indexes into `changes`, by kind, namespace and name. An empty name stands for any deleted object of the kind.
@@ -116,7 +116,7 @@ impl Timeline {
     fn rate(&mut self, cx: &mut Investigation<'_>, position: usize, problem: &Problem) -> Option<(Strength, Culprit)> {
         let change = self.changes[position].clone();
         let (mut object, blamed) = (object(&change), &problem.meta.blamed);
-        // The timeline may use another API version than the checks, so use theirs for comparisons.
+        // The history may use another API version than the problem's references. Use theirs, so that they match.
         if let Some(known) = blamed.iter().chain(&problem.path).find(|it| it.kind == object.kind) {
             object.api_version.clone_from(&known.api_version);
         }

@@ -44,7 +44,7 @@ const PLACEMENT_FIELDS: [(&[&str], &str); 5] = [
     (&["hostPort", "hostNetwork"], "free ports"),
     (&["Claim"], "volume"),
 ];
-/// Shorter words of a value occur in a log by chance.
+/// Shorter words of a changed value are not looked for in the log, because they could occur there by chance.
 const MIN_LOGGED_BYTES: usize = 4;
 
 pub fn is_workload(kind: &str) -> bool {

@@ -109,7 +109,7 @@ pub fn find_root_causes(cx: &mut Investigation<'_>, object: &Value, first: usize
 fn run_checks(cx: &mut Investigation<'_>, object: &Value) {
     let is_custom = !operators::is_built_in(object.group());
     if object.is_deleted() {
-        // Usually the controller removes the finalizers.
+        // A custom resource's finalizers are usually removed by its controller, so check whether that is down.
         if cx.finds_cause(|cx| deletion::check(cx, object)) && is_custom {
             controller::check(cx, object);
         }

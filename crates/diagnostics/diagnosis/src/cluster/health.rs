@@ -7,14 +7,13 @@ use crate::cluster::object::{Object as _, elapsed, statuses};
 
 /// The kubelet resets the restart back-off of a container that has run this long.
 pub(crate) const STABLE_SECONDS: i64 = 600;
-/// Allows for the delay of status updates.
+/// Time comparisons allow for status updates that are this many seconds late.
 pub(crate) const SLACK_SECONDS: i64 = 10;
 /// A pod with more of its grace period left can hold up a rollout or drain.
 pub(crate) const LONG_GRACE_SECONDS: i64 = 120;
 /// Deletion counts as stuck this long after `deletionTimestamp`, which includes a pod's grace period.
 const STUCK_SECONDS: i64 = 10;
 
-/// Whether a deletion is stuck.
 pub(crate) fn is_overdue(object: &Value, now: Timestamp) -> bool {
     elapsed(object.time("/metadata/deletionTimestamp"), now) >= STUCK_SECONDS
 }

@@ -1,4 +1,4 @@
-//! The [`Source`] of a scan. It lists each kind once, and answers the checks from those lists. Other reads are cached
+//! The [`ClusterSource`] of a scan. It lists each kind once, and answers checks from the lists. Other reads are cached
 //! and limited in number.
 
 use std::cell::{Cell, RefCell};
@@ -41,7 +41,7 @@ type Names = Rc<Vec<(String, String)>>;
 /// The lists and cached reads of one scan.
 pub struct Inventory<'a> {
     source: &'a dyn Source,
-    /// Empty for the whole cluster.
+    /// The scanned namespace, or empty for the whole cluster.
     namespace: &'a str,
     now: Timestamp,
     is_large: bool,
@@ -148,7 +148,7 @@ impl<'a> Inventory<'a> {
         Some(self.all_names(kind, namespace).ok()?.binary_search(&(namespace.to_owned(), name.to_owned())).is_ok())
     }
 
-    /// Like [`Source::list`], but may leave out objects that lack one of `keys`.
+    /// Like [`ClusterSource::list`], but may leave out objects that lack one of `keys`.
     pub(crate) fn list_by(
         &self,
         query: Query<'_>,

@@ -30,7 +30,7 @@ pub enum Failure {
     Setting,
 }
 
-/// Lowercase fragments. The first match applies.
+/// Each kind of failure, with the lowercase text fragments that indicate it. The first match applies.
 const FAILURES: [(Failure, &[&str]); 13] = [
     (Failure::Forbidden, &["forbidden"]),
     (Failure::PortInUse, &["already in use", "address in use", "eaddrinuse"]),
@@ -155,7 +155,7 @@ impl Message {
     }
 }
 
-/// Splits off the timestamp that the kubelet adds.
+/// Splits a log line into the timestamp that the kubelet adds, and the rest.
 pub fn split(line: &str) -> (Option<Timestamp>, &str) {
     let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
     first.parse().map_or((None, line), |time| (Some(time), rest))
@@ -169,7 +169,6 @@ pub(crate) fn is_stack_frame(line: &str) -> bool {
         || (text.len() < line.len() && starts(&["at ", "from ", "... ", "/", "raise ", "throw ", "^"]))
 }
 
-/// Classifies a line by its words.
 pub fn failure(line: &str) -> Option<Failure> {
     let line = line[..line.floor_char_boundary(MAX_SCANNED_BYTES)].to_ascii_lowercase();
     FAILURES.iter().find(|(_, fragments)| fragments.iter().any(|it| line.contains(it))).map(|(failure, _)| *failure)

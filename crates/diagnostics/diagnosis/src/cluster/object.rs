@@ -8,7 +8,7 @@ use serde_json::Value;
 /// In a scan, this field of a healthy pod counts the equal pods that it stands for.
 pub(crate) const COPIES: &str = "scanCopies";
 
-/// The annotation that lists the causes to silence.
+/// This annotation lists the causes that a diagnosis must not report for an object.
 pub const SILENCE: &str = "coxswain.io/why-silence";
 
 /// Reads the fields of an object, or of a part of one, by JSON pointer.

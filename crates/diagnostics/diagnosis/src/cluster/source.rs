@@ -76,7 +76,7 @@ pub trait Source {
     }
 }
 
-/// The result of [`Source::connect`].
+/// The result of [`ClusterSource::connect`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connection {
     /// Nothing listens on the port.
@@ -172,7 +172,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Like [`Source::list`], but fails with the first error of `visit`.
+/// Like [`ClusterSource::list`], but fails with the first error of `visit`.
 pub(crate) fn try_list(
     source: &(impl Source + ?Sized),
     query: Query<'_>,

@@ -106,7 +106,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// The object, with its type and its number of [`COPIES`].
+    /// The object, with its type and its number of [`POD_COPIES_FIELD`].
     pub fn parse(&self, kind: Kind<'_>) -> Value {
         let mut object = kind.add_type_meta(self.json.parse().unwrap_or_default());
         if object.is_object() {
@@ -119,7 +119,7 @@ impl Row {
 /// The result of one list.
 #[derive(Default)]
 pub struct Table {
-    /// In the order of the list.
+    /// The objects, in the order in which the API server listed them.
     pub rows: Vec<Row>,
     /// The number of objects, including copies.
     pub objects: usize,
@@ -193,7 +193,7 @@ impl Table {
         }
     }
 
-    /// The rows that match the most selective of `keys`. Across namespaces, only [`Key::Parent`] narrows the result.
+    /// The rows that match the most selective of `keys`. Across namespaces, only [`IndexKey::Parent`] narrows them.
     pub fn find(&self, namespace: &str, keys: &[Key<'_>]) -> Vec<&Row> {
         let is_across = namespace.is_empty() && self.rows.first().is_some_and(|row| !row.namespace.is_empty());
         let usable = keys.iter().chain(&[Key::Any]).filter(|key| !is_across || matches!(key, Key::Parent(_)));

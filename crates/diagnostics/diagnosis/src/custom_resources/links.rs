@@ -15,7 +15,7 @@ const EMBEDDED_OBJECT_FIELDS: [&str; 7] =
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub group: Option<String>,
-    /// In upper or lower case.
+    /// The kind of the target, in upper or lower case.
     pub kind: String,
     pub namespace: String,
     pub name: String,
@@ -50,7 +50,6 @@ impl Link {
     }
 }
 
-/// The references in the spec.
 pub fn inputs(object: &Value) -> Vec<Link> {
     let mut links = Vec::new();
     walk(object, &object["spec"], &mut vec!["spec"], &mut links);

@@ -64,7 +64,7 @@ pub struct Failure {
     pub is_overall: bool,
 }
 
-/// Includes those that are kept for each parent, as in the Gateway API and prometheus-operator.
+/// Returns the conditions, including those kept per parent, as in the Gateway API and prometheus-operator.
 pub fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
     let parts = object.items("/status/ancestors").chain(object.items("/status/bindings"));
     parts.chain([object.at("/status"), object.at("/status/conditionStatus")]).flat_map(|part| part.items("/conditions"))

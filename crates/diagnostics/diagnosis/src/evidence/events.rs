@@ -67,7 +67,7 @@ impl Events {
         Self::read(cx, namespace, NOTABLE_EVENTS, key)
     }
 
-    /// Like [`Self::of`], but a scan uses [`Self::notable`].
+    /// Like [`Self::of`], but a scan uses [`Self::notable_by_key`].
     pub(crate) fn notable_of(cx: &mut Investigation<'_>, object: &Value) -> Self {
         let key = Key::Parent(object.uid());
         if cx.is_scan() { Self::read(cx, object.namespace(), NOTABLE_EVENTS, key) } else { Self::of(cx, object) }

@@ -19,7 +19,7 @@ use crate::syntax::text;
 
 /// The limit of objects that one diagnosis follows.
 const MAX_OBJECTS: usize = 100;
-/// The limit of objects that [`Investigation::select`] keeps from one list.
+/// The limit of objects that [`Investigation::list_filtered`] keeps from one list.
 const MAX_SELECTED: usize = 20;
 /// The limit of notes, and of required and optional reads that failed.
 const MAX_REMARKS: usize = 50;
@@ -65,7 +65,7 @@ impl PathEntry {
 
 pub struct Investigation<'a> {
     pub source: &'a dyn Source,
-    /// In a scan, the same as `source`.
+    /// The cached lists of a scan, which are then also the `source`. `None` outside a scan.
     pub inventory: Option<&'a Inventory<'a>>,
     pub catalog: Catalog<'a>,
     pub now: Timestamp,
@@ -79,14 +79,14 @@ pub struct Investigation<'a> {
     visited: BTreeMap<Reference, (bool, Certainty)>,
     /// Objects that were read by name. Several checks need the same ones.
     objects: BTreeMap<Reference, Result<Option<Value>, String>>,
-    /// See [`Self::search_once`].
+    /// The cached results of [`Self::search_once`], by key.
     searches: BTreeMap<String, Rc<Vec<Value>>>,
     /// Increases with each cause, and each revisit of an object that led to one. See [`Self::finds_cause`].
     causes: usize,
     remarks: Remarks,
-    /// See [`Self::optional`].
+    /// Whether an optional check is running. See [`Self::optional_check`].
     is_optional: bool,
-    /// See [`Self::cap_certainty`].
+    /// The highest certainty that a new finding can get. [`Self::cap_certainty`] lowers it.
     max_certainty: Certainty,
 }
 
@@ -161,7 +161,7 @@ impl<'a> Investigation<'a> {
         self.finds_cause(|cx| cx.read_optional(check))
     }
 
-    /// Like [`Self::optional`], but returns the result of `read`.
+    /// Like [`Self::optional_check`], but returns the result of `read`.
     pub fn read_optional<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.is_optional, true);
         let result = read(self);

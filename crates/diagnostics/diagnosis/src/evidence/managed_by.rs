@@ -15,7 +15,7 @@ use crate::syntax::address::mentions;
 
 /// The longest chain of owners, from a pod to its CronJob or Deployment.
 const MAX_OWNERS: usize = 3;
-/// A shorter value can match by coincidence.
+/// Shorter values are not searched for, because they could match by coincidence.
 const MIN_VALUE_BYTES: usize = 3;
 const KUSTOMIZE: &str = "kustomize.toolkit.fluxcd.io";
 const KINDS: [Kind<'static>; 18] = [
@@ -85,7 +85,7 @@ impl Manager {
         }
     }
 
-    /// Like [`Self::place`], for the setting that these texts quote. A Kustomization can override its source.
+    /// Like [`Self::where_to_edit`], for the setting that `texts` quote. A Kustomization can override its source.
     pub fn place_of(&self, cx: &mut Investigation<'_>, texts: &[&str]) -> &'static str {
         let Self::Flux { kind: "Kustomization", name, namespace } = self else { return self.place() };
         let (group, kind) = (Some(KUSTOMIZE.to_owned()), "Kustomization".to_owned());

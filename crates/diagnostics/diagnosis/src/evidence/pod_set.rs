@@ -68,7 +68,7 @@ impl PodSet {
         self.healthy.push(pod);
         self.healthy.sort_by_cached_key(|pod| -statuses(pod).map(|status| status.int("/restartCount")).sum::<i64>());
         if self.healthy.len() > MAX_HEALTHY {
-            // Keep pods of different controllers.
+            // Prefer to keep healthy pods that belong to different controllers.
             let owner = |index: usize| self.healthy[index].at("/metadata/ownerReferences/0/uid");
             let repeated = (1..=MAX_HEALTHY).rfind(|index| (0..*index).any(|earlier| owner(earlier) == owner(*index)));
             self.healthy.remove(repeated.unwrap_or(MAX_HEALTHY));

@@ -66,7 +66,7 @@ fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
     all
 }
 
-/// The ConfigMaps and Secrets that a pod uses.
+/// Returns the ConfigMaps and Secrets that a pod uses.
 pub fn objects(pod: &Value) -> impl Iterator<Item = Reference> {
     uses(pod)
         .into_keys()
@@ -175,7 +175,7 @@ pub fn mask(cx: &mut Investigation<'_>, pod: &Value, lines: Vec<&mut String>) {
             values.extend(parts.filter(|part| lines.iter().any(|line| line.contains(part))).map(str::to_owned));
         }
     }
-    // One value may contain another.
+    // Mask the longest values first, because one value may contain another.
     values.sort_by_key(|value| Reverse(value.len()));
     for line in lines {
         values.iter().for_each(|value| *line = line.replace(value, "***"));

@@ -26,7 +26,7 @@ pub fn add(command: &mut String, flag: &str) {
     {
         *command = format!("{print} {word} | kubectl {apply} {word}");
     } else if command.starts_with("kubectl auth can-i") && name.starts_with("--as") {
-        // It already impersonates the ServiceAccount that it asks about.
+        // Add no `--as` flag: `kubectl auth can-i` already impersonates the ServiceAccount that it checks.
     } else if !command.is_empty() {
         *command += &format!(" {word}");
     }

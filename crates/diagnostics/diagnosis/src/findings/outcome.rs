@@ -58,7 +58,7 @@ impl Diagnosis {
         let (mut findings, mut suspicions): (Vec<_>, Vec<_>) =
             merge(problems).into_iter().partition(|problem| problem.certainty == Certainty::Certain);
         suspicions.retain(|suspicion| !repeats_finding(suspicion, &findings));
-        // The cause may be silenced, or only suspected.
+        // If only effects remain, because their cause is silenced or only suspected, report them as causes.
         if findings.iter().all(|it| it.meta.is_effect) {
             findings.iter_mut().for_each(|it| it.meta.is_effect = false);
         }
@@ -88,7 +88,7 @@ impl Diagnosis {
         };
         let Remarks { notes, unchecked, not_examined, .. } = remarks;
         let not_examined = Vec::from_iter(not_examined.iter().map(|Unchecked { what, reason }| {
-            // A user with few permissions gets many of these, so only the permission is kept.
+            // A user with few permissions gets many Forbidden errors, so each is cut to the missing permission.
             match reason.split_once(" is forbidden: User ").and_then(|(_, rest)| rest.split_once(" cannot ")) {
                 Some((_, request)) => {
                     format!("{what}: forbidden to {}", request.split(" in API").next().unwrap_or(request))

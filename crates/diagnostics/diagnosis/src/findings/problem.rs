@@ -97,7 +97,7 @@ pub struct Change {
     /// The user or else the field manager. Empty if both are unknown.
     pub author: String,
     pub summary: String,
-    /// Each as `PATH: BEFORE -> AFTER`.
+    /// The changed fields, each as `PATH: BEFORE -> AFTER`.
     pub fields: Vec<String>,
 }
 

@@ -190,7 +190,7 @@ fn read_yaml(path: &Path) -> anyhow::Result<Value> {
     Ok(daemon::config::yaml(&daemon::text::read(path).with_context(|| path.display().to_string())?)?)
 }
 
-/// Reads the older format, in which the file has the settings of [`UNVERSIONED`] plugins instead of a plugin list.
+/// Reads the older format, in which the file has the settings of [`UNVERSIONED_PLUGINS`] instead of a plugin list.
 fn unversioned_entries(path: &Path) -> Option<Vec<Entry>> {
     let file = read_yaml(path).ok().filter(|file| file.get("plugins").is_none())?;
     let present = UNVERSIONED.into_iter().filter(|(_, key)| file.get(key).is_some());
@@ -209,7 +209,7 @@ impl Entry {
         }
     }
 
-    /// Reads the settings of an [`UNVERSIONED`] plugin. An empty document has the defaults.
+    /// Reads the settings of one of the [`UNVERSIONED_PLUGINS`]. An empty document has the defaults.
     fn section<T: DeserializeOwned + Default>(self, from: &Path) -> anyhow::Result<T> {
         let (_, key) = UNVERSIONED.into_iter().find(|(name, _)| *name == self.name).context("a kind is required")?;
         let given = self.document(from)?;

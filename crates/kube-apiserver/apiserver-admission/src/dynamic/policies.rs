@@ -21,7 +21,7 @@ use super::reinvocation::Reinvocation;
 use super::subject::{Objects, Subject};
 
 const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// Upstream's limit.
+/// Upstream records at most this many validation failures in the audit annotation.
 const MAX_FAILURES: usize = 50;
 
 /// A failed validation, with the message and reason of its rule.
@@ -313,7 +313,7 @@ pub fn mutate<'a>(
                 }
             }
         }
-        // In the second round this would also reinvoke webhooks, which only a real change does.
+        // Do this only in the first round. In the second, it would reinvoke webhooks although nothing may have changed.
         if any && rounds.number() == 0 {
             rounds.changed();
         }
@@ -361,7 +361,7 @@ async fn apply(
         let taken = match mutated(mutation, of, subject, objects).await {
             Ok(new) => {
                 if matches!(mutation, Mutation::Patch(_)) {
-                    // As upstream, whatever the failure policy is.
+                    // As upstream, an unknown field fails the request, whatever the failure policy is.
                     subject.check_patched(&new, of.version)?;
                 }
                 subject.decode_mutated(&new, of.version).await.map_err(|error| error.to_string())

@@ -12,7 +12,7 @@ pub struct Reinvocation {
 }
 
 impl Reinvocation {
-    /// Returns the number of the round, counting from 0.
+    /// Returns 0 in the first round, and 1 in the second.
     pub fn number(&self) -> usize {
         self.is_second_round.into()
     }

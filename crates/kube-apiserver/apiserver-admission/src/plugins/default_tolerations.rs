@@ -10,7 +10,7 @@ use crate::plugin::Attributes;
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    // Also on update, because a manifest that is applied again lacks the tolerations added here.
+    // This also runs on update, because a manifest that is applied again lacks the tolerations added here.
     if a.is(Operation::Create, "pods") || a.is(Operation::Update, "pods") {
         let flags = &a.flags;
         add(object, [flags.default_not_ready_toleration_seconds, flags.default_unreachable_toleration_seconds]);

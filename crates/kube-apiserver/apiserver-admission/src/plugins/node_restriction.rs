@@ -37,7 +37,7 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let row = &a.kind.row;
     let is_collection = a.writer.request.is_some_and(|request| request.info.verb == "deletecollection");
     match (&*row.group, &*row.plural, a.subresource) {
-        // Upstream checks these by the request's name, which a collection delete lacks.
+        // Reject collection deletes: upstream checks these resources by the request's name, which is then empty.
         ("", "nodes" | "pods", _) | ("coordination.k8s.io", "leases", _) | ("storage.k8s.io", "csinodes", _)
             if is_collection =>
         {

@@ -21,7 +21,7 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
         (_, Some(why)) => ("NodeCapacity", why),
         _ => return Ok(()),
     };
-    // Autoscalers read the cause.
+    // The status includes the reason as a cause, because autoscalers read it.
     let cause = StatusCause { reason: Some(reason.to_owned()), ..StatusCause::default() };
     Err(a.forbidden(meta::name(pod), &why).with_causes(vec![cause]))
 }

@@ -28,7 +28,7 @@ pub fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     } else {
         let policy = a.listers.cached(policies).get(text(&object["spec"]["policyName"])).map(|entry| entry.value());
         let kind = policy.and_then(|policy| policy["spec"].get("paramKind").cloned());
-        // The policy may later be given any parameter kind.
+        // A policy that is missing or has no `paramKind` may get any kind later, so require access to all kinds.
         let kind = kind.unwrap_or_else(|| json!({"apiVersion": "*/*", "kind": ALL}));
         ("paramRef", kind, of_reference(&object["spec"]["paramRef"]))
     };

@@ -14,7 +14,7 @@ use crate::plugin::Attributes;
 
 const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";
 const ALLOWED: &str = "scheduler.alpha.kubernetes.io/tolerationsWhitelist";
-/// Merging compares every pair of tolerations.
+/// The number of tolerations is limited, because merging compares every pair of them.
 const MAX_MERGED: usize = 2000;
 
 /// Adds the default tolerations to a new pod, and one for memory pressure unless the pod is BestEffort.

@@ -30,7 +30,7 @@ pub async fn admit_binding(listers: &dyn Listers, binding: &mut Value) -> Result
 
 async fn label(listers: &dyn Listers, node: &str, object: &mut Value) -> Result<(), ApiError> {
     let nodes = listers.cached("minions");
-    // Nodes are written all the time, and scheduling must not wait for each of those writes.
+    // Wait for the cache only if the node is missing. Nodes are written constantly, and waiting would slow scheduling.
     if nodes.get(node).is_none() {
         listers.caches().wait_for_own_writes(nodes).await?;
     }

@@ -46,7 +46,7 @@ pub async fn charge(
     if quota::admit(&quotas, &demand, now).is_ok_and(|added| added.iter().all(|amounts| amounts.is_empty())) {
         return Ok(Charge::default());
     }
-    // Boxed, or the future of every write would reserve space for it and copy that between calls.
+    // This future is boxed. Otherwise the future of every write would reserve space for it, and copy that when moved.
     let charged = Box::pin(evaluator.charge(storage, namespace, demand, now, a.writer.dry_run)).await;
     charged.map_err(|refusal| match refusal {
         ChargeError::Exceeded(why) => a.forbidden(meta::name(object), &why),

@@ -15,7 +15,7 @@ fn leases(api: &dyn Listers) -> Arc<ResourceStore> {
     api.caches().resource(&api.cached("leases").kind)
 }
 
-/// Like [`node`], but only if the Lease cache is current. It can fall behind while all other caches follow their store.
+/// Like [`expired_node_user`], but only if the Lease cache is current. It can lag even while other caches are current.
 pub async fn confirmed_node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     // A certificate that the cache already rejects causes no request to the store.
     node(api, user, expired_at)?;

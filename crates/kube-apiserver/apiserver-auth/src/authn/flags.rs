@@ -77,7 +77,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Builds the authenticator. Needs a runtime.
+    /// Builds the authenticator. Must be called inside a Tokio runtime.
     pub fn build(
         &self,
         tokens: Arc<Tokens>,

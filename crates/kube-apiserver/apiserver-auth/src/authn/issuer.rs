@@ -103,7 +103,6 @@ impl KeySources {
     }
 }
 
-/// When an issuer's keys were last fetched.
 #[derive(Clone, Default)]
 pub struct LastFetches {
     /// The time of the last success, and the hash of that key set.
@@ -228,7 +227,7 @@ impl Issuer {
         validation.set_audience(&self.audiences);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         (validation.validate_nbf, validation.leeway) = (true, LEEWAY_SECONDS);
-        // This cancels the leeway for the expiry.
+        // The leeway must apply only to `nbf`. This setting cancels it for `exp`, so that expired tokens are rejected.
         validation.reject_tokens_expiring_in_less_than = LEEWAY_SECONDS;
         let keys = self.source.keys.load_full();
         for (_, key) in keys.all.iter().filter(|(id, _)| header.kid.is_none() || *id == header.kid) {

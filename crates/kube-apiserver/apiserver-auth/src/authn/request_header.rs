@@ -96,7 +96,7 @@ pub struct FrontProxies {
 }
 
 impl FrontProxies {
-    /// Needs a runtime.
+    /// Must be called inside a Tokio runtime.
     pub fn load(rules: Rules) -> Result<Self, tls::Error> {
         Ok(Self { trust: ClientTrust::load(&rules.ca)?, rules })
     }

@@ -116,7 +116,7 @@ impl Flags {
         Ok(())
     }
 
-    /// Needs a runtime.
+    /// Must be called inside a Tokio runtime.
     pub(super) fn configured(
         &self,
         metrics: &daemon::metrics::Metrics,

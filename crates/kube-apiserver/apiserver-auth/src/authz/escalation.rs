@@ -132,7 +132,7 @@ fn uncovered_rules(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<String> {
     words
 }
 
-/// `{APIGroups:[""], Resources:["pods"], Verbs:["get"]}`
+/// Formats a rule as in `{APIGroups:[""], Resources:["pods"], Verbs:["get"]}`.
 fn format_rule(rule: &PolicyRule) -> String {
     let list = |items: &[String]| items.iter().map(|i| format!("{i:?}")).collect::<Vec<_>>().join(" ");
     let lists = [

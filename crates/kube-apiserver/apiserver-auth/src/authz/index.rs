@@ -52,7 +52,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// `ClusterRoleBinding "x" of ClusterRole "y" to User "z"`
+    /// Describes the grant, as in `ClusterRoleBinding "x" of ClusterRole "y" to User "z"`.
     pub fn reason(&self, user: &User) -> String {
         let (kind, name) = match &*self.namespace {
             "" => ("ClusterRoleBinding", self.name.to_string()),
@@ -140,7 +140,7 @@ impl Index {
         scope.roles.get(name).or_else(fallback).map(|(_, rules)| rules)
     }
 
-    /// `None`: the role that the binding names does not exist.
+    /// Returns the rules that a binding grants, or `None` if the role that it names does not exist.
     pub fn rules(&self, grant: &Grant) -> Option<&Arc<Vec<PolicyRule>>> {
         self.role(&grant.binding.role_ref.kind, &grant.namespace, &grant.binding.role_ref.name)
     }

@@ -51,7 +51,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Builds the authorizer chain, which reaches its webhooks through `dialer`. Needs a runtime.
+    /// Builds the authorizer chain, which reaches its webhooks through `dialer`. Needs a Tokio runtime.
     pub fn new(
         caches: &Arc<Caches>,
         flags: &Flags,

@@ -37,7 +37,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// `None` when the table lacks one of the kinds.
+    /// Returns `None` if one of the kinds that it reads has no watch cache.
     pub fn new(caches: &Caches) -> Option<Self> {
         let pods = caches.get("pods")?.clone();
         let node_field = pods.kind.row.selectable.iter().position(|(name, _)| name == "spec.nodeName")?;

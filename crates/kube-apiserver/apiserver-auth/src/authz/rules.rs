@@ -19,7 +19,6 @@ pub fn allows(rule: &PolicyRule, attrs: &Attributes) -> bool {
         && name_matches(or_empty(rule.resource_names.as_ref()), &attrs.name)
 }
 
-/// Returns the rules that allow every request.
 pub fn everything() -> [PolicyRule; 2] {
     let all = || vec![ALL.to_owned()];
     [
@@ -85,7 +84,7 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
     out
 }
 
-/// Counts the atoms without creating them. A rule of one kilobyte can expand to millions.
+/// Counts [`single_permission_rules`] without creating them. A rule of one kilobyte can expand to millions.
 pub(crate) fn count_atoms(rule: &PolicyRule) -> usize {
     let length = |list: &Option<Vec<String>>| or_empty(list.as_ref()).len();
     let factors = [length(&rule.api_groups), length(&rule.resources), length(&rule.resource_names)];
@@ -98,7 +97,7 @@ pub(crate) fn all_strings(rule: &PolicyRule) -> impl Iterator<Item = &String> {
     lists.into_iter().flatten().flatten().chain(&rule.verbs)
 }
 
-/// Whether one rule of `owned` covers the whole atom.
+/// Whether one rule of `owned` covers `atom`, a rule with a single permission.
 pub fn covers(owned: &[PolicyRule], atom: &PolicyRule) -> bool {
     owned.iter().any(|rule| {
         let within = |owned: &[String], wanted: &[String]| {

@@ -19,7 +19,7 @@ use super::metrics::ChainMetrics;
 
 /// The reason of a decision for which the webhook gave no answer.
 pub(super) const FAILED: &str = "an authorization webhook has failed";
-/// Upstream's limit.
+/// The longest webhook timeout that upstream accepts.
 const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const AUTHORIZED_TTL: Duration = Duration::from_secs(300);
 const UNAUTHORIZED_TTL: Duration = Duration::from_secs(30);
@@ -139,7 +139,7 @@ impl Webhook {
         let version = format!("authorization.k8s.io/{}", self.version);
         let review = json!({"apiVersion": version, "kind": "SubjectAccessReview", "spec": spec});
         let start = Instant::now();
-        // This does not run for a cached response.
+        // This closure runs only after a real call, so cached responses are not counted in the metrics.
         let ttl = |status: &Value| {
             metrics.called(name, "success", start.elapsed(), false);
             self.ttls[usize::from(status["allowed"] != true)]

@@ -82,7 +82,7 @@ fn own_values(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
             ("requestheader-group-headers", rules.groups.clone()),
             ("requestheader-extra-headers-prefix", rules.extra.clone()),
         ]);
-        // Upstream's servers would remove an empty list again.
+        // Omit an empty list of UID headers, because upstream API servers in the cluster would remove it again.
         lists.extend((!rules.uid.is_empty()).then(|| ("requestheader-uid-headers", rules.uid.clone())));
     }
     Ok(lists)

@@ -168,7 +168,7 @@ pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &Versions
     });
 }
 
-/// Adds the documents of aggregated APIs to the OpenAPI v3 index.
+/// Adds the document URLs of aggregated APIs to the OpenAPI v3 index.
 pub fn merge_index(index: &mut Value, versions: &Versions) {
     for remote in versions.remotes() {
         let (state, path) = (remote.state(), path(&remote.group, &remote.version));

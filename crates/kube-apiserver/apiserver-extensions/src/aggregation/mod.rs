@@ -123,7 +123,7 @@ struct Controller {
 
 impl Controller {
     async fn reconcile(&mut self) -> Result<(), ApiError> {
-        // Comparing the objects would miss one that this controller has created and a client has deleted since.
+        // Compare revisions, not objects, to notice an APIService that we created and a client has deleted since.
         let revision = self.api.cached(PATH).revision();
         if self.services_revision.replace(revision) != Some(revision) {
             self.services.update(&self.api.cached(PATH).all());

@@ -81,7 +81,7 @@ impl Remote {
 
     /// Like [`Self::set_state`], for resources that may be current although the server is not available.
     pub(super) fn set_discovery_state(&self, is_current: bool, state: RemoteState) {
-        // First, because cached discovery documents are renewed when `state` changes.
+        // Set this flag first, because a change of `state` causes the cached discovery documents to be rebuilt.
         self.is_current.store(is_current, Ordering::SeqCst);
         self.state.store(Arc::new(state));
     }

@@ -80,7 +80,7 @@ async fn delete_all_objects(
             return Ok(());
         }
         reject_creates(api, &kind);
-        // This includes creates that were accepted just before the CRD began terminating.
+        // Wait for the cache, so that it includes creates that were accepted just before the CRD began terminating.
         api.caches().fresh().await?;
         let left = cache.in_namespace_checked("")?;
         if cache.is_retired() {

@@ -42,7 +42,7 @@ pub enum CrdError {
 }
 
 impl CrdKinds {
-    /// Compiles all schemas at once. Tests compare [`Self::deferred`] with it.
+    /// Compiles all schemas at once. Tests compare [`Self::with_lazy_schemas`] with it.
     #[cfg(test)]
     pub fn new(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
         Self::build(definition, compiled_kind)

@@ -83,7 +83,7 @@ pub async fn run(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: Ca
 struct Controller {
     api: Arc<dyn CrdContext>,
     summaries: CrdSummaries,
-    /// By name. The CRDs of different groups do not affect each other.
+    /// The API groups by name. The CRDs of different groups do not affect each other.
     groups: BTreeMap<String, Group>,
     /// The groups that have changed since they were last reconciled without an error.
     pending: BTreeSet<String>,
@@ -104,7 +104,6 @@ struct Group {
     removing: Vec<Key>,
 }
 
-/// The result of reconciling a group.
 struct Plan {
     /// The CRDs, with the status that they should have.
     definitions: Vec<CustomResourceDefinition>,
@@ -249,7 +248,7 @@ impl Group {
         let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
         match blocking::run_blocking(|| CrdKinds::deferred(&whole)) {
             Ok(defined) => {
-                // kubectl reads OpenAPI before it creates the first object. A start does not wait for this.
+                // Prepare OpenAPI now, since kubectl reads it before its first create. Skip this during startup.
                 if api.has_loaded_crds() {
                     blocking::run_blocking(|| defined.served.iter().for_each(|kind| kind.prepare_openapi()));
                 }

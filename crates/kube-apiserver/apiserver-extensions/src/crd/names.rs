@@ -56,7 +56,7 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
     (after != before).then_some(after)
 }
 
-/// Returns the names that it `had`, updated with the wanted ones that are free. Also returns the reason and message of
+/// Returns the accepted names `had`, updated with the `wanted` ones that are free, and the reason and message of
 /// the last conflict.
 fn accept_names(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'static str, String)>) {
     let resources = others

@@ -1,4 +1,4 @@
-//! All CRDs without their schemas, which are nearly all of their bytes. Each is decoded once for each of its revisions.
+//! Keeps a summary of each CRD that omits its schemas, which are most of its size. Each revision is decoded only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -26,7 +26,7 @@ pub struct StoredChange<'a> {
     before: Option<Bytes>,
     after: Option<Bytes>,
     deleted: Option<Bytes>,
-    /// Known even if the object was not kept.
+    /// Whether the change is a deletion. This is set even if the object's body was not kept.
     is_deletion: bool,
 }
 
@@ -64,7 +64,7 @@ impl<'a> StoredChange<'a> {
         Self { kind, namespace, name, revision, time, author, before, after, deleted, is_deletion: false }
     }
 
-    /// Notes what a record does, without keeping its body.
+    /// Adds a record to the change, but discards its body.
     pub fn add_without_body(&mut self, record: &Record<'_>) {
         self.is_deletion |= record.role == Role::BeforeDeletion;
     }
@@ -141,7 +141,7 @@ impl<'a> StoredChange<'a> {
     }
 }
 
-/// Clients choose their field manager, so it counts only if the user is unknown.
+/// Clients can choose any field manager name, so `manager` is considered only if the user is unknown.
 fn is_controller_write(user: Option<&str>, manager: Option<&str>, object: &Value) -> bool {
     let is_owned = meta::controller(object).is_some();
     let last_manager = || field_manager::last_writer(object);

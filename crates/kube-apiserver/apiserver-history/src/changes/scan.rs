@@ -91,7 +91,7 @@ pub async fn read<'a>(
         };
         let decoded = blocking::run_blocking(|| {
             let plain = segment::inflate(&segment?)?;
-            // Author records come last, and decide whether the others are needed.
+            // Read in reverse: author records come last, and the author decides whether a change's objects are kept.
             for record in segment::records(&plain, |_| true)?.into_iter().rev() {
                 if record.time >= cutoff && source.revisions.contains(&record.revision) {
                     let key = (record.revision, stream.resource, stream.namespace, record.name.to_owned());

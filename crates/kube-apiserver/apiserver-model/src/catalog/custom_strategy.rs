@@ -46,7 +46,7 @@ impl CustomStrategy {
         }
     }
 
-    /// Adds errors for changed fields that the scale subresource reads, whose values must fit into a Scale.
+    /// Validates the changed fields that the scale subresource reads, because their values must fit into a Scale.
     fn and_scale(&self, mut errors: ErrorList, new: &Value, old: &Value) -> ErrorList {
         let Some(paths) = &self.scale else { return errors };
         let mut check = |path: &JsonPath, fault: fn(&Value, &str) -> Option<String>| {

@@ -25,7 +25,7 @@ pub struct Document {
 impl Document {
     pub fn new(bytes: Vec<u8>) -> Self {
         let hash = openapi::hash(&bytes);
-        // A boxed slice has no spare capacity.
+        // Convert to a boxed slice first, which frees the vector's spare capacity.
         Self { bytes: bytes.into_boxed_slice().into(), hash }
     }
 
@@ -67,7 +67,7 @@ pub struct OpenApiV2 {
 pub(super) struct CustomDocuments {
     schema: Option<PackedSchema>,
     v2: [OnceLock<V2Fragment>; 2],
-    /// Its definitions and its paths.
+    /// The OpenAPI v3 fragments: first the schema definitions, then the paths.
     v3: OnceLock<[Fragment; 2]>,
 }
 
@@ -99,12 +99,12 @@ type Rows = Vec<Arc<Resource>>;
 struct RenderCache {
     /// By path below `/openapi/v3/`.
     v3: HashMap<String, (Rows, PackedDocument)>,
-    /// The frame around the fragments of custom resources, by whether one has a scale subresource.
+    /// The shared JSON around the fragments of custom resources, indexed by whether any has a scale subresource.
     v3_frames: [Option<Arc<[Fragment; 3]>>; 2],
     builtin_v2: [Option<(Rows, Arc<V2Fragment>)>; 2],
 }
 
-/// The rows of a table, divided by their origin.
+/// The resources of a table, split into built-in and custom ones.
 struct Sources<'a> {
     builtin: Rows,
     custom_kinds: Vec<&'a Kind>,

@@ -35,7 +35,7 @@ pub struct Kind {
     /// Relative to the store's prefix, as upstream lays it out: `pods`, `services/specs`, `minions`.
     pub storage_path: String,
     pub resets: ResetFields,
-    /// The model of its protobuf message, if it has one.
+    /// The schema of the kind's protobuf message, if it has one.
     pub message: Option<Node>,
     /// The storage version, if it is another one, and how objects are converted from it.
     pub stored_as: Option<(Arc<Kind>, VersionConversion)>,
@@ -50,7 +50,7 @@ pub struct Kind {
     documents: CustomDocuments,
 }
 
-/// The rules of a kind.
+/// The defaulting and validation rules of a kind.
 pub enum Strategy {
     Builtin(&'static dyn Erased),
     Custom(CustomStrategy),
@@ -233,7 +233,6 @@ impl Kind {
         }
     }
 
-    /// Converts an object to its storage version.
     pub fn to_storage(&self, served: Value) -> Value {
         match &self.stored_as {
             Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_storage)(served),
@@ -246,7 +245,7 @@ impl Kind {
         }
     }
 
-    /// Like [`Self::served`], for an encoded object.
+    /// Like [`Self::to_served_version`], for an encoded object.
     pub fn served_bytes(&self, stored: &Bytes) -> Bytes {
         if !self.converts_locally() {
             return stored.clone();
@@ -320,7 +319,7 @@ impl Catalog {
         }
     }
 
-    /// Stops serving the kinds that `is_disabled` selects. They stay among the [stored](Self::stored) kinds.
+    /// Stops serving the kinds that `is_disabled` selects. They stay among the [stored](Self::stored_kinds) kinds.
     #[must_use]
     pub fn without(mut self, is_disabled: impl Fn(&Resource) -> bool) -> Self {
         for kinds in self.by_plural.values_mut() {
@@ -336,7 +335,6 @@ impl Catalog {
         self.disabled.iter().filter(move |kind| kind.stored_as.is_none() && !is_served(kind))
     }
 
-    /// Returns a catalog that adds these custom resources.
     pub fn with<'a>(&self, custom_kinds: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
         let rows = self.table.rows().iter().chain(custom_kinds.iter().map(|kind| &kind.row));
         let kinds: Vec<_> = self.by_plural.values().flatten().chain(custom_kinds).cloned().collect();

@@ -1,4 +1,4 @@
-//! Keeps an OpenAPI document as the gzip response that nearly all clients ask for. Documents share compressed fragments.
+//! Keeps an OpenAPI document as the gzip response that most clients request. Documents share compressed fragments.
 //!
 //! A fragment is a run of deflate blocks. Those of a CRD in OpenAPI v3 are rendered when it is written or, after a
 //! start, when the index is read.
@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::http::gzip::HEADER;
 
-/// The fastest level with its own Huffman codes. Sending a document costs more in total than compressing it once.
+/// The fastest level that builds dynamic Huffman codes. A document is compressed once but sent often, so size matters.
 const COMPRESSION_LEVEL: Compression = Compression::new(2);
 /// An empty deflate block that ends the stream.
 const LAST_BLOCK: [u8; 2] = [3, 0];
@@ -31,7 +31,7 @@ pub(super) struct Fragment {
 
 impl Fragment {
     pub fn new(json: &[u8]) -> Self {
-        // One call with room for the worst case: `DeflateEncoder::flush` can leave output behind when its buffer is full.
+        // Compress in one call into a worst-case buffer. `DeflateEncoder::flush` can omit output if its buffer fills.
         let (mut blocks, mut crc) = (Vec::with_capacity(json.len() + json.len() / 4 + 64), Crc::new());
         let done = Compress::new(COMPRESSION_LEVEL, false).compress_vec(json, &mut blocks, FlushCompress::Sync);
         assert!(done.is_ok() && blocks.len() < blocks.capacity(), "deflate adds at most one bit for each byte");
@@ -43,9 +43,9 @@ impl Fragment {
 /// A JSON document. Clones share the bytes.
 #[derive(Clone, Debug)]
 pub struct PackedDocument {
-    /// Together, one gzip member with the document and the line break that ends every JSON response.
+    /// These pieces form one gzip member, which holds the document and the newline that ends every JSON response.
     pub gzip: Arc<[Bytes]>,
-    /// Depends only on the contents.
+    /// A hash that depends only on the document's contents.
     pub hash: String,
 }
 

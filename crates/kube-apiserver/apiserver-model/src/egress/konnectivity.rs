@@ -132,7 +132,7 @@ impl Tunnel {
         let receive = async {
             while let Ok(Some(Packet { close_response: None, data, .. })) = incoming.message().await {
                 if let Some(packet) = data.filter(|packet| packet.connect_id == connect_id) {
-                    // This fails once the stream is dropped, and then `send` closes the tunnel.
+                    // The write fails only after the caller has dropped the stream, and then `send` closes the tunnel.
                     drop(writer.write_all(&packet.data).await);
                 }
             }

@@ -97,7 +97,7 @@ impl Proxy {
         Ok(stream)
     }
 
-    /// Sets `stage` once the proxy itself is reached.
+    /// Opens a tunnel to `address`. Updates `stage`, the label of a failure, once the proxy itself is reached.
     async fn tunnel(&self, address: &str, stage: &mut &'static str) -> io::Result<Stream> {
         let stream: Stream = match &self.transport {
             Transport::Grpc(socket) => {

@@ -126,7 +126,7 @@ fn parse_clause(text: &str) -> Option<((f32, bool), Shape, Encoding)> {
         Some("PartialObjectMetadata") => Shape::Metadata(version?),
         Some("PartialObjectMetadataList") => Shape::MetadataList(version?),
         None if parameter("g").or(parameter("v")).is_some() => return None,
-        // Discovery has its own shapes and looks at the header itself.
+        // The discovery handler parses the Accept header itself, so its type is treated as a plain object here.
         Some("APIGroupDiscoveryList") | None => Shape::Object,
         Some(_) => return None,
     };

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 
 use super::accept::{Encoding, MEDIA_TYPES};
 
-/// Upstream's bound: twice the largest etcd request.
+/// Upstream's limit on a request body, which is twice the size of the largest etcd request.
 pub const MAX_BODY_BYTES: usize = 3 << 20;
 
 /// How much of an oversized body is read and discarded. A client that is still sending when its stream is reset never

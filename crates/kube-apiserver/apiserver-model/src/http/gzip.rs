@@ -1,4 +1,4 @@
-//! A body compressed while it is sent; at no time is more than one block of output held.
+//! Compresses a response body while it is sent. At most one block of output is held in memory.
 
 use std::io::Write;
 use std::pin::Pin;
@@ -63,7 +63,7 @@ pub fn member(chunk: &[u8]) -> std::io::Result<Bytes> {
     encoder.finish().map(Bytes::from)
 }
 
-/// Like [`member`], without compression. Setting up a compressor would cost more than sending a small chunk as it is.
+/// Like [`gzip_member`], without compression. Setting up a compressor costs more than sending a small chunk as it is.
 pub fn stored_member(chunk: &[u8]) -> Bytes {
     const EMPTY_BLOCKS: [u8; 10] = [0, 0, 0, 0xff, 0xff, 1, 0, 0, 0xff, 0xff];
     const OVERHEAD: usize = 40;

@@ -8,7 +8,7 @@ pub struct Indent {
     depth: usize,
     in_string: bool,
     escaped: bool,
-    /// Nothing has followed the last bracket yet.
+    /// Whether the last byte written was an opening bracket or brace.
     opened: bool,
 }
 

@@ -31,7 +31,7 @@ enum State {
     Reading,
     /// The next frame must be polled within this time.
     PendingFrame(Duration),
-    /// The timer is running. Usually the next frame is polled at once, and no timer is started.
+    /// The next frame was not polled at once, as it usually is, so the stall timer has been started.
     Overdue,
 }
 

@@ -8,7 +8,7 @@ const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// The field number of `metadata` in a list message.
 pub const METADATA: u32 = 1;
 
-/// An object in its envelope; `None` for a kind that has no message.
+/// Encodes an object in its protobuf envelope. Returns `None` for a kind that has no protobuf message.
 pub fn object(value: &Value) -> Option<Vec<u8>> {
     let text = |field: &str| value.get(field).and_then(Value::as_str);
     let (version, kind) = (text("apiVersion")?, text("kind")?);
@@ -35,7 +35,7 @@ pub fn schema_by_name(definition: &str) -> Option<Node> {
     Some(Node { shape: Shape::Ref(definition), description: None })
 }
 
-/// The message of a `PartialObjectMetadata`.
+/// Encodes `metadata` as the protobuf message of a `PartialObjectMetadata`.
 pub fn partial_object_metadata(metadata: &[u8]) -> Vec<u8> {
     let node = schema_by_name(OBJECT_META).expect("it is built in");
     protobuf::field(METADATA, &protobuf::encode(metadata, &node).expect("it is a JSON object"))

@@ -1,4 +1,4 @@
-//! YAML in requests and answers.
+//! Parses YAML request bodies and writes YAML responses.
 
 mod duplicate_keys;
 

@@ -1,4 +1,4 @@
-//! HTTPS clients that keep their connections: one for each [`Key`].
+//! A pool of HTTPS clients that reuse their connections. There is one client for each [`ClientPoolKey`].
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -41,7 +41,7 @@ impl Clients {
         Self { pool: Mutex::default(), egress }
     }
 
-    /// `ca` is PEM in base64.
+    /// Sends a POST request. `ca` is the CA bundle, as base64-encoded PEM.
     pub(super) async fn post(
         &self,
         ca: &str,

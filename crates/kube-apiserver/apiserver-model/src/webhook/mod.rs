@@ -40,7 +40,7 @@ pub trait WebhookTransport: Send + Sync {
 pub struct Endpoint {
     url: Option<String>,
     service: Option<Service>,
-    /// PEM in base64.
+    /// The CA certificates, as base64-encoded PEM.
     ca_bundle: Option<String>,
 }
 
@@ -99,7 +99,7 @@ impl Endpoint {
         let ca = self.ca_bundle.as_deref().unwrap_or_default();
         let span = Span::client("HTTP POST").with("url.full", &address.url);
         let answer = span.run(api.webhook_clients().post(ca, &address, users, body, timeout)).await;
-        // The error can quote the response, and so a Secret.
+        // The span gets a fixed message, because the error can quote the response, which may contain a Secret.
         answer.inspect_err(|_| span.fail(&"the webhook call failed"))
     }
 

@@ -150,7 +150,7 @@ impl AuditContext {
     /// Adds an annotation from admission. A retry of the write overwrites it.
     pub fn annotate(&mut self, key: String, value: String) {
         let annotations = &mut self.event["annotations"];
-        // A webhook can have any name, including one that collides with the authorizer's annotations.
+        // A webhook can have any name, so its annotation keys may collide with those of the authorizer.
         if annotations.as_object().is_none_or(|all| all.len() < MAX_ANNOTATIONS)
             && !key.starts_with("authorization.k8s.io/")
         {
@@ -234,7 +234,6 @@ impl AuditContext {
         self.write(Stage::ResponseStarted)
     }
 
-    /// Writes the `ResponseComplete` event.
     pub fn complete(mut self) -> Receipt {
         self.is_complete = true;
         self.write(if self.is_unauthenticated { Stage::ResponseStarted } else { Stage::ResponseComplete })
@@ -287,7 +286,7 @@ fn parsed(content_type: &str, body: &Bytes) -> Option<Value> {
     }
 }
 
-/// Lists have no schemas of their own.
+/// A protobuf list, declared here because list kinds have no schemas of their own.
 #[derive(prost::Message)]
 struct List {
     #[prost(bytes, repeated, tag = 2)]

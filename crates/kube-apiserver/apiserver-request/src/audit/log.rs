@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 
 const TIMESTAMP_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// Zero is no limit.
+/// The rotation limits of the audit log. Zero means no limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub bytes: u64,

@@ -275,7 +275,7 @@ impl Auditor {
     }
 }
 
-/// Returns the event's line, reduced to at most `max_bytes` bytes. It first drops the objects, then truncates the strings,
+/// Returns the event's line, reduced to at most `max_bytes`. It first drops the objects, then truncates the strings,
 /// some of which the client controls.
 fn truncate_event<'a>(event: &Value, line: &'a str, max_bytes: usize) -> Option<Cow<'a, str>> {
     if line.len() <= max_bytes {

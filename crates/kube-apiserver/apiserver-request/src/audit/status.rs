@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const MAX_CAUSES: usize = 100;
 /// The most characters of each string in `details`.
 const MAX_DETAIL: usize = 1024;
-/// A longer response is an object, not a successful Status.
+/// A response longer than this is assumed to be an object rather than a Status that reports success.
 const MAX_SUCCESS_BYTES: usize = 1024;
 
 /// Returns the status of a failed request, with at most `limit` characters of its message.

@@ -1,4 +1,4 @@
-//! Which FlowSchema a request belongs to: the first that matches, by precedence and then by name.
+//! Assigns a request to the first FlowSchema that matches it, in order of precedence and then of name.
 
 use std::hash::{Hash, Hasher};
 

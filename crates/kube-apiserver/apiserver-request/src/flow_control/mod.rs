@@ -76,7 +76,7 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// Reserves room to continue without this seat. Returns `None` if too many requests already do.
+    /// Takes a permit to wait for a slow webhook without a seat. Returns `None` if too many requests already do that.
     pub(crate) fn try_park(&self) -> Option<OwnedSemaphorePermit> {
         self.flow.parked.clone().try_acquire_owned().ok()
     }
@@ -228,7 +228,7 @@ impl QueueEntry<'_> {
         self.flow.waiting.lock().remove(&self.id);
         let (waited, started) = {
             let mut seats = self.flow.seats.lock();
-            // The requests behind it may fit now.
+            // Releasing zero seats dispatches the requests queued behind this one, which may fit now.
             (seats.leave(self.level, &self.id), seats.release(self.level, 0))
         };
         self.flow.wake(started);

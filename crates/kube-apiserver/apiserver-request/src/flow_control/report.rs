@@ -44,7 +44,7 @@ impl Collector for SeatLimits {
 }
 
 impl Flow {
-    /// `dump_priority_levels` or `dump_queues`: a line for each, with commas between the columns.
+    /// Renders `dump_priority_levels` or `dump_queues`, with one line of comma-separated columns per level or queue.
     pub fn dump(&self, what: &str) -> Option<String> {
         let (head, lines): (_, fn(&mut String, &Load) -> std::fmt::Result) = match what {
             "dump_priority_levels" => {

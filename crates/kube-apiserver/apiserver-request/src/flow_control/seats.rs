@@ -69,7 +69,7 @@ pub struct Seats<T> {
 pub struct Load {
     pub name: String,
     pub nominal: usize,
-    /// The level's seats when it lends as many as it may. `upper` is the same for borrowing.
+    /// The seats left when the level lends all that it may. `upper` is its seats when it borrows all that it may.
     pub lower: usize,
     pub upper: usize,
     pub used: usize,
@@ -186,7 +186,7 @@ impl<T: PartialEq> Seats<T> {
         self.levels.iter().map(load).collect()
     }
 
-    /// Seats in use, and requests that wait.
+    /// Returns the number of seats in use and of queued requests in a level.
     #[cfg(test)]
     pub fn counts(&self, level: &str) -> (usize, usize) {
         self.levels.get(level).map_or((0, 0), |level| (level.used, level.waiting))

@@ -57,7 +57,7 @@ pub struct Request {
     pub classified: Option<Classified>,
     /// The flow control seat. A handler that continues after the response has begun takes it.
     pub seat: Mutex<Option<Seat>>,
-    /// Held instead of the seat after a slow webhook.
+    /// The permit that the request holds after it has released its seat to wait for a slow webhook.
     parked: Mutex<Option<tokio::sync::OwnedSemaphorePermit>>,
     pub conversions: Conversions,
     /// Counts a long-running request. A handler that continues after the response has begun keeps a clone.
@@ -180,7 +180,7 @@ impl Request {
         outcome
     }
 
-    /// Like [`Self::wait_for`], for admission webhooks. If they are slow, a small request releases its seat, so that a
+    /// Awaits admission webhooks, excluding their latency. If they are slow, a small request releases its seat, so a
     /// webhook that hangs does not stall the requests it does not match.
     pub async fn wait_for_webhooks<T>(&self, calls: impl Future<Output = T>) -> T {
         let mut calls = std::pin::pin!(self.wait_for(calls));

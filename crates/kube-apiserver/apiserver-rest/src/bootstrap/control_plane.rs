@@ -22,7 +22,7 @@ const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "
 const INTERVAL: Duration = Duration::from_secs(5);
 const ENDPOINT_LEASE_TTL: Duration = Duration::from_secs(15);
 const REMOVE_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Upstream's interval.
+/// How often ClusterIP allocations are repaired. Upstream uses the same interval.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 
 /// How the endpoints of the `kubernetes` Service are maintained.

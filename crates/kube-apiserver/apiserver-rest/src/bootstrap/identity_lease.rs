@@ -13,7 +13,7 @@ use crate::write::{WriteContext, loopback};
 
 const NAMESPACE: &str = "kube-system";
 const LABEL: &str = "apiserver.kubernetes.io/identity";
-/// Upstream's lifetime.
+/// Upstream's identity Leases have the same duration.
 const LEASE_DURATION_SECONDS: i64 = 3600;
 const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 

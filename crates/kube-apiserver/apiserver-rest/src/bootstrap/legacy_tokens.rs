@@ -61,7 +61,7 @@ async fn label_secrets(api: &dyn WriteContext, uses: &Uses) {
         new["metadata"]["labels"][LAST_USED] = today().into();
         new
     };
-    // Each Secret is written at most once per `RETRY`, even if its label does not stick.
+    // Each Secret is written at most once per `RETRY`, even if the label is missing again afterwards.
     let mut attempts = HashMap::<_, Instant>::new();
     loop {
         let used = uses.take().await;
@@ -73,7 +73,7 @@ async fn label_secrets(api: &dyn WriteContext, uses: &Uses) {
             }
             attempts.insert(key, Instant::now());
             if let Err(error) = loopback::change(api, secrets, &namespace, &name, Rules::Main, &label).await {
-                // A webhook's message could quote the Secret.
+                // Log only the reason, because a webhook's error message could quote the Secret.
                 tracing::warn!(namespace, name, reason = error.reason(), "failed to set {LAST_USED} on a Secret");
             }
         }

@@ -30,7 +30,7 @@ pub async fn announce(api: &dyn WriteContext, address: SocketAddr, started: Time
         "metadata": {"labels": {"apiserverIdentity": id}, "creationTimestamp": api::meta::format_time(started)},
         "subsets": [{"addresses": [{"ip": address.ip()}], "ports": [{"port": address.port(), "protocol": "TCP"}]}],
     });
-    // Servers on one host have the same identity.
+    // The key includes the address, because servers on one host have the same identity.
     Ok(api.store().put_with_ttl(&format!("{}{id}-{address}", prefix(api)), &value.to_string(), TTL).await?)
 }
 

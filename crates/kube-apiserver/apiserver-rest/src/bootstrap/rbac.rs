@@ -45,7 +45,7 @@ async fn ensure_cluster_bindings(api: &dyn WriteContext, all: &[ClusterRoleBindi
     for binding in others.iter_mut().filter(|binding| meta::name(binding) == marked) {
         binding["metadata"]["annotations"][INITIALIZED] = "true".into();
     }
-    // A missing `system:public-info-viewer` inherits from `system:discovery`, which an administrator may have restricted.
+    // A missing `system:public-info-viewer` inherits from `system:discovery`, which an admin may have restricted.
     let (kind, viewer) = (api.kind(GROUP, "v1", plural), "system:public-info-viewer");
     if let Some(binding) = others.iter_mut().find(|binding| meta::name(binding) == viewer)
         && objects::current(api, kind, "", viewer).await?.is_none()

@@ -131,7 +131,7 @@ pub fn reply(response: Response<Incoming>) -> Reply {
     reply
 }
 
-/// Like [`reply`], and rewrites links so that they go through the proxy too.
+/// Like [`to_reply`], and rewrites links so that they go through the proxy too.
 pub fn page(response: Response<Incoming>, rewriter: LinkRewriter) -> Reply {
     let has_links = LinkRewriter::has_links(response.headers());
     let mut reply = reply(response);

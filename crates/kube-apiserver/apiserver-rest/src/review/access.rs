@@ -29,7 +29,7 @@ pub async fn subject(call: &Call<'_>, whose: ReviewSubject) -> Result<Reply, Api
     let mut errors = validate(&review, whose, &call.request.info.namespace);
     registry::validation::review::access_review(&review, &mut errors);
     if !errors.is_empty() {
-        // Upstream names no kind here.
+        // Upstream's error for an invalid review has an empty kind and name.
         return Err(ApiError::invalid(&call.kind.row.group, "", "", &errors));
     }
     let spec = &review["spec"];
@@ -127,7 +127,7 @@ fn equal_fields(selector: &Value) -> Vec<(String, String)> {
     selector["requirements"].as_array().into_iter().flatten().filter_map(one).collect()
 }
 
-/// SelfSubjectRulesReview.
+/// Handles a SelfSubjectRulesReview.
 pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut review = review(call).await?;
     let namespace = review["spec"]["namespace"].as_str().unwrap_or_default().to_owned();

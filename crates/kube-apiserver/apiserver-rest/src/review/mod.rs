@@ -57,7 +57,6 @@ pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     Ok(review)
 }
 
-/// Responds with the completed review.
 pub fn created(call: &Call<'_>, mut review: Value) -> Result<Reply, ApiError> {
     if review["metadata"].is_null() {
         review["metadata"] = json!({"creationTimestamp": null});

@@ -23,7 +23,7 @@ use crate::decode;
 use crate::write::managed_fields;
 use crate::write::update::{self, Mutation, Target};
 
-/// All of a pod that [`apply_binding`] reads or changes.
+/// The fields of a pod that [`apply_binding`] reads or changes.
 const FIELDS: Fields = [
     &["name", "uid", "resourceVersion", "generation", "deletionTimestamp", "labels", "annotations"],
     &["nodeName", "schedulingGates"],

@@ -65,7 +65,7 @@ async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -
     let (namespace, name) = (&request.info.namespace, &request.info.name);
     let pod = objects::live(api, kind, namespace, name).await?;
     let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), name))?;
-    // Check these first, so that an eviction that will be rejected uses no budget.
+    // Check the preconditions first, so that an eviction that will be rejected uses no budget.
     delete::check_preconditions(kind, &pod.value, &deletion)?;
     admission::delete(api, kind, writer, &pod.value, &deletion).await?;
     deletion.uid = Some(meta::uid(&pod.value).to_owned());

@@ -14,7 +14,7 @@ use crate::write::update::{Rules, Subresource};
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let check = |old: &Value, new: &Value| {
         let kind = call.kind;
-        // The create validation of a Namespace checks only these finalizers.
+        // Reuse the create validation of a Namespace, which checks only `spec.finalizers`.
         let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
         let checked = kind.strategy.check(new, None, &ctx, &mut registry::Decoded::default());
         let (errors, _) = checked.map_err(|e| validation::decode_error(&kind.row, &e))?;

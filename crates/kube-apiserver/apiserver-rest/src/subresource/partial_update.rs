@@ -7,7 +7,7 @@ use apiserver_model::object;
 use serde::de::{Deserialize, IgnoredAny};
 use serde_json::{Map, Value};
 
-/// Members of `metadata`, of `spec` and of `status`.
+/// The names of the fields to decode in `metadata`, `spec` and `status`, in that order.
 pub type Fields = [&'static [&'static str]; 3];
 
 const SECTIONS: [&str; 3] = ["metadata", "spec", "status"];

@@ -1,4 +1,4 @@
-//! `scale`: autoscaling/v1 Scale over spec.replicas, or over what a CustomResourceDefinition names instead.
+//! The `scale` subresource, which exposes `spec.replicas`, or the field that a CRD names, as an autoscaling/v1 Scale.
 
 use api::table::Resource;
 use api::{ApiError, meta};

@@ -1,4 +1,4 @@
-//! `serviceaccounts/token`: TokenRequest.
+//! The `serviceaccounts/token` subresource, which handles TokenRequests.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};

@@ -63,7 +63,6 @@ fn check_options(options: &Deletion) -> Result<(), ApiError> {
     if reasons.is_empty() { Ok(()) } else { Err(invalid_option(&reasons)) }
 }
 
-/// Returns the error for an unsafe deletion of a collection.
 pub(super) fn not_for_collections() -> ApiError {
     invalid_option(&["is not allowed with DELETECOLLECTION, try again after removing the option".to_owned()])
 }

@@ -1,4 +1,4 @@
-//! The frames of a watch.
+//! Encodes the events, bookmarks and errors of a watch as frames.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ thread_local! {
     static RECENT_BOOKMARKS: RefCell<VecDeque<Bookmark>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Objects in the shape and the encoding that one watcher asked for.
+/// Encodes objects in the form and media type that one watcher requested.
 pub struct Encoder {
     pub kind: Arc<Kind>,
     shape: Shape,

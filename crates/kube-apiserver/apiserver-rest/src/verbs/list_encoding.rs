@@ -37,7 +37,7 @@ pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     }
 }
 
-/// Like [`objects`], in YAML. The list must not be empty.
+/// Like [`objects_as_json`], in YAML. The list must not be empty.
 pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let (row, is_custom) = (&kind.row, kind.custom.is_some());
     let head = yaml::write(&json!({"apiVersion": row.api_version(), "kind": row.list_kind(), "metadata": metadata}));
@@ -102,12 +102,11 @@ fn written(
     Parts::unsized_payload(wrap_items(head, pieces, tail))
 }
 
-/// A `PartialObjectMetadata` up to its metadata.
+/// Returns the JSON that precedes the metadata in a `PartialObjectMetadata`.
 pub fn partial_head(api_version: &str) -> [&str; 3] {
     [r#"{"kind":"PartialObjectMetadata","apiVersion":""#, api_version, r#"","metadata":"#]
 }
 
-/// A `PartialObjectMetadataList`.
 pub fn metadata(api_version: &'static str, list: &Value, items: Items) -> Payload {
     written(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
         text.extend(partial_head(api_version));

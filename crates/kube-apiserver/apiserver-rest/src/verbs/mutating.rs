@@ -27,7 +27,7 @@ use crate::write::update::{Rules, Target, check_name, check_uid, update_drafted}
 use crate::write::{create, defaulted, delete};
 use crate::{decode, response};
 
-/// The objects of a collection that are deleted concurrently, so that they share the store's disk syncs.
+/// How many objects of a collection are deleted concurrently, so that they share the store's disk syncs.
 const WORKERS: usize = 16;
 
 pub async fn create(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -67,7 +67,7 @@ pub(super) async fn put(
     let writer = Writer::of(request, options.dry_run);
     let mut abridged = Abridged::of(deps, kind, &writer).await?;
     let short = abridged.as_ref().and_then(|abridged| without_spec(request, &body, abridged));
-    // Errors quote the body, so they come from the whole one.
+    // If the body without its spec fails to decode, decode the whole body, because the error message quotes it.
     let object = short
         .and_then(|short| decode::from_body(request, kind.object_schema(), &short, options.field_validation).ok())
         .inspect(|object| request.audit(|audit_context| audit_context.decoded(object)))
@@ -174,7 +174,7 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     let (mut page, failure) = (read::snapshot(call).await?, OnceLock::new());
     let mut items = std::mem::take(&mut page.items).into_vec();
     if kind.is("scheduling.k8s.io", "priorityclasses") {
-        // Only the built-in classes can have this prefix. They cannot be deleted, but must not protect the others.
+        // Skip the built-in `system-` classes. They cannot be deleted, and that error would stop the other deletions.
         for kept in items.extract_if(.., |class| class.name().starts_with("system-")) {
             request.warn(format!("system priority class {:?} was not deleted", kept.name()));
         }

@@ -31,7 +31,7 @@ use crate::write::{crd, create, defaulted, managed_fields};
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
-/// The attempts of an apply, which creates a missing object but can lose that race to another client.
+/// How often an apply is tried. It creates a missing object, which fails if another client creates it first.
 const MAX_APPLY_ATTEMPTS: usize = 5;
 /// Upstream's bound on the operations of one JSON patch.
 const MAX_OPERATIONS: usize = 10_000;
@@ -72,14 +72,13 @@ impl Patch {
             Content::Merge(_) | Content::Strategic(_) => field_problems = schema::duplicate_fields(bytes),
             Content::Apply(_) => {}
         }
-        // Upstream decodes these without a schema, which turns 2.0 into 2.
+        // Upstream decodes strategic and apply patches without a schema, which turns 2.0 into 2.
         if let Content::Strategic(value) | Content::Apply(value) = &mut content {
             meta::whole_numbers(value);
         }
         Ok(Self { content, field_problems })
     }
 
-    /// Returns the configuration, if this is an apply.
     pub fn config(&self) -> Option<&Value> {
         match &self.content {
             Content::Apply(config) => Some(config),
@@ -143,7 +142,7 @@ impl Patch {
                 Err(self.invalid_result(&new, &format!("strict decoding error: {problems}")))
             }
             Ok((mut object, warnings)) => {
-                // Decoding drops empty lists, but this one clears the field managers.
+                // Decoding drops empty lists, but `managedFields: []` must stay because it clears the managers.
                 if new["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
                     object["metadata"]["managedFields"] = Value::Array(Vec::new());
                 }
@@ -300,7 +299,7 @@ pub(super) async fn patch_object(
     let target =
         Target { conditional: patch.has_version(), ownership: patch.ownership(), ..Target::of(kind, info, rules) };
     let writer = Writer::of(request, options.dry_run);
-    // A manifest exported with its status makes every client-side apply send such a patch.
+    // Client-side apply gets no warning: it sends a status-only patch whenever the manifest includes a status.
     if !status && kind.row.has(Sub::Status) && patch.names_only("status") && !is_client_side_apply(request) {
         request.warn("status: ignored by this request; patch the status subresource (kubectl --subresource=status)");
     } else if status && patch.names_only("spec") {
@@ -447,7 +446,7 @@ fn applied(
 ) -> Result<Value, ApiError> {
     let writer = Writer::of(request, options.dry_run);
     let mut object = managed_fields::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
-    // The server wrote these itself, so they need no decoding.
+    // The server wrote `managedFields` itself, so they need no decoding.
     let owners = meta::metadata_mut(&mut object).remove_entry("managedFields");
     let mut decoded = kind.object_schema().decode_applied(&object)?;
     meta::metadata_mut(&mut decoded).extend(owners);

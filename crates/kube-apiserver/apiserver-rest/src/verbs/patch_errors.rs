@@ -14,7 +14,7 @@ pub fn rejected() -> ApiError {
     ApiError::new(422, "Invalid", "the server rejected our request due to an error in our request").without_details()
 }
 
-/// A map as Go's `%+v` prints it.
+/// Formats a value as Go's `%+v` prints a map.
 pub fn go_text(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".to_owned(),

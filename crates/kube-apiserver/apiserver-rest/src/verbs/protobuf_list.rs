@@ -25,7 +25,7 @@ pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &Items) -> Option<Payload
     enveloped(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
 }
 
-/// A `PartialObjectMetadataList`.
+/// Encodes the items as a `PartialObjectMetadataList`.
 pub fn metadata_list(version: &str, metadata: &Value, items: &Items) -> Option<Payload> {
     let length = items_length(items, Entry::partial_message_length);
     let messages = items.clone().map(|entry| entry.partial_message());

@@ -25,7 +25,7 @@ use super::{list_encoding, list_options, protobuf_list};
 use crate::call::Call;
 use crate::response::{self, Include};
 
-/// Objects read from the store at once for a page at an old revision.
+/// How many objects are read from the store per request when a list is served at an old revision.
 const STORE_PAGE: u16 = 500;
 /// The most objects that are listed from the store when the cache lags.
 const MAX_STORE_LIST: usize = 2000;
@@ -376,7 +376,7 @@ pub fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
         let token = Continue::after(request, &after, page.revision);
         metadata.insert("continue".to_owned(), token.encode().into());
     } else if kind.custom.is_some() && matches!(request.accept.shape, Shape::Object) {
-        // Untyped clients page through custom resources until this field is empty.
+        // Always set `continue` for custom resources, because untyped clients page until it is an empty string.
         metadata.insert("continue".to_owned(), "".into());
     }
     if let Some(remaining) = page.remaining {

@@ -34,7 +34,7 @@ use crate::websocket;
 const BATCH_BYTES: usize = 64 << 10;
 const HTTP2_FRAME_BYTES: usize = 16 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// Connections are spread over this many moments of the bookmark interval.
+/// The bookmark interval is divided into this many time slots, and each connection gets its bookmarks in one of them.
 const BOOKMARK_SLOTS: u32 = 600;
 /// A resumed watch with at most this timeout is about to end, so it gets a bookmark as soon as it has caught up.
 const SHORT_WATCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,7 +108,7 @@ impl Options {
 pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let options = Options::parse(&request.query, api.rest_options().min_watch_timeout)?;
-    // The path of a Namespace names it as its own namespace.
+    // Ignore the namespace for cluster-scoped kinds: a request for a Namespace has its name there.
     let namespace = if kind.row.namespaced() { &request.info.namespace } else { "" };
     let mut selection = Selection::parse(&kind.row, namespace, &request.query)?;
     // The watch was authorized only for this name.
@@ -146,7 +146,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
                 watcher.hold_history();
             }
             let revision = revision.max(reached);
-            // The clone has no spare capacity.
+            // Cloning the selection drops its spare capacity, which a long watch would otherwise keep.
             let mut session = Session::new(call, feed.clone(), watcher, selection.clone(), encoder, &options, revision);
             match initial.len() {
                 0 => {}
@@ -226,7 +226,6 @@ enum Chunks {
     Gzip,
 }
 
-/// One watch in progress.
 struct Session {
     api: Arc<dyn Storage>,
     feed: Arc<Feed>,
@@ -392,7 +391,7 @@ impl Session {
     }
 
     fn bookmark(&mut self) -> Option<Bytes> {
-        // The revision is read first: a cursor that is at the end after that has seen everything up to it.
+        // Read the revision first. If the watcher has no pending events afterwards, it has seen all changes up to it.
         let revision = self.feed.revision().max(self.watcher.seen);
         (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
     }

@@ -1,6 +1,6 @@
-//! Lets a status write copy the spec, and the record of who owns it, as bytes instead of decoding them.
+//! Lets a status write copy the spec and its `managedFields` entries as bytes instead of decoding them.
 //!
-//! The write path runs as usual on an abridged object. The omitted bytes are put back after encoding.
+//! The write path runs as usual on the abridged object, which omits them. They are put back after encoding.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl Abridged {
     fn new(entry: Arc<Entry>, needed: Fields) -> Option<Self> {
         let (parts, mut spec) = (Parts::of(&entry.body)?, Vec::new());
         skim::prune(&mut Skim::new(&entry.body[parts.spec.clone()]), needed, &mut spec).ok()?;
-        // A status write never changes these sets, so a set of one numbered field can stand for each.
+        // A status write never changes the `f:spec` field sets, so each is replaced by a small numbered placeholder.
         let sets: Vec<String> = (0..parts.owned.len()).map(|number| format!(r#"{{"f:{number}":{{}}}}"#)).collect();
         let json = parts.replace(&entry.body, sets.iter().map(String::as_bytes), &spec)?;
         let value = serde_json::from_str(std::str::from_utf8(&json).ok()?).ok()?;
@@ -131,7 +131,7 @@ fn needed_spec(kind: &Kind) -> Option<Fields> {
     }
 }
 
-/// Positions in an encoded object.
+/// The byte ranges of the spec and of its `managedFields` entries in an encoded object.
 struct Parts {
     /// Each `f:spec` in `managedFields`.
     owned: Vec<Range<usize>>,

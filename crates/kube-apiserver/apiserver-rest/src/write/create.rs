@@ -102,7 +102,7 @@ fn restored(json: &[u8]) -> Result<Draft, ApiError> {
     serde_json::from_slice::<Value>(json).map(Draft::from).map_err(|e| ApiError::bad_request(e.to_string()))
 }
 
-/// The rest of the write path, for one name. The inner error means that the name is taken.
+/// Runs the rest of the write path with one candidate name. The inner error means that the name is taken.
 async fn attempt(
     deps: &WriteDeps<'_>,
     write: Write<'_>,

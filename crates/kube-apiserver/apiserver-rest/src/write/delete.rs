@@ -16,7 +16,7 @@ use super::deps::WriteDeps;
 use super::pending::keep_identity;
 use super::{WriteContext, crd};
 
-/// A hundred years. A larger value from a client could overflow the clock.
+/// Grace periods are capped at 100 years, because a larger value from a client could overflow the clock.
 const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
@@ -115,7 +115,7 @@ async fn attempt(
     Ok((deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await?, false))
 }
 
-/// Copies the top-level fields that [`mark`] and [`is_removable`] use, without `managedFields`.
+/// Copies the top-level fields that [`mark_for_deletion`] and [`is_removable`] use, without `managedFields`.
 fn marked_parts(kind: &Kind, object: &Value) -> Value {
     if kind.is("", "namespaces") || kind.is(crd::GROUP, crd::PLURAL) {
         return object::without_managed_fields(object);
@@ -195,7 +195,6 @@ fn grace_period(kind: &Kind, object: &Value, options: &Deletion) -> Result<Optio
     Ok(Some(if asked < 0 { 1 } else { asked.min(MAX_GRACE_SECONDS) }))
 }
 
-/// Returns the object marked for deletion.
 fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation, grace: Option<i64>) -> Value {
     let mut object = old.clone();
     let seconds = grace.unwrap_or(0);

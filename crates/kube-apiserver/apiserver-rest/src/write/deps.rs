@@ -43,7 +43,7 @@ impl<'a> WriteDeps<'a> {
         }
     }
 
-    /// Allocates the ClusterIPs and NodePorts of a Service. The result must be passed to [`Self::finish`].
+    /// Allocates the ClusterIPs and NodePorts of a Service. Pass the result to [`Self::release_unused_allocations`].
     pub async fn allocate(&self, write: Write<'_>, new: &mut Draft) -> Result<Option<Allocated>, ApiError> {
         let Some(api) = self.services else { return Ok(None) };
         let service = new.edit(Changed::Spec);
@@ -57,7 +57,6 @@ impl<'a> WriteDeps<'a> {
         }
     }
 
-    /// Releases the allocations of a deleted Service.
     pub async fn release(&self, kind: &Kind, service: &Value, dry_run: bool) {
         if let Some(api) = self.services {
             Box::pin(api.services().release(api, kind, service, dry_run)).await;

@@ -17,14 +17,12 @@ use schema::apply::{self, FieldSet, Managed};
 use schema::{Gvk, Node};
 use serde_json::{Map, Value, json};
 
-/// The media type of server-side apply.
 pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 /// The manager of a request without a field manager or user agent.
 const UNKNOWN: &str = "unknown";
 /// The manager of the existing fields, when an object without `managedFields` is first applied to. Unlike upstream's,
 /// its entry names no subresource, even if the apply is to one.
 const FIRST_APPLY: &str = "before-first-apply";
-/// The manager of the server's own writes.
 const SERVER: &str = "kube-apiserver";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The size limit of all annotations of an object together.

@@ -103,7 +103,6 @@ fn set_type(kind: &Kind, new: &mut Draft) {
     }
 }
 
-/// The errors and warnings of a strategy.
 type Findings = Result<(ErrorList, Vec<String>), serde_json::Error>;
 
 fn check_strategy(kind: &Kind, check: impl FnOnce() -> Findings) -> Findings {

@@ -22,11 +22,11 @@ use super::{WriteContext, managed_fields};
 /// How a change is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rules {
-    /// As an update of the main resource.
+    /// The change is checked as an update of the main resource.
     Main,
-    /// As an update of the status.
+    /// The change is checked as an update of the status.
     Status,
-    /// Not at all, because the subresource's handler has validated it.
+    /// The change is not checked, because the subresource's handler has validated it.
     Trusted,
 }
 
@@ -72,7 +72,6 @@ impl<'a> Target<'a> {
     }
 }
 
-/// How an update changes `managedFields`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
     /// The writer becomes the manager of the fields that it changes.
@@ -91,7 +90,7 @@ pub(crate) type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> 
 pub(crate) struct Subresource<'a> {
     /// Returns the old object with the parts of the new one that the subresource may change.
     pub fold: fn(&Value, &Value) -> Value,
-    /// Validates the folded object, after mutating admission.
+    /// Validates the result of `fold`, after mutating admission.
     pub check: Check<'a>,
 }
 
@@ -211,7 +210,7 @@ async fn update_with_retries(
             Ok(Swapped::Conflict(newer)) => {
                 current = deps.objects.after_conflict(kind, namespace, name, lock.as_mut(), newer).await?;
             }
-            // These errors can quote the object.
+            // These errors can quote the object, so retry with the whole object instead of the abridged one.
             Err(error) if abridged.is_some() && matches!(error.code(), 400 | 422) => {
                 current = abridged.as_ref().map(Abridged::whole);
             }
@@ -415,7 +414,7 @@ async fn finish(
     deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await
 }
 
-/// Like [`finish`], restoring the omitted parts. Rare cases are returned as a conflict, to retry with the whole object.
+/// Like [`store_update`], restoring the omitted parts. Rare cases return a conflict, to retry with the whole object.
 async fn finish_abridged(
     deps: &WriteDeps<'_>,
     kind: &Kind,

@@ -1,4 +1,4 @@
-//! The caches and stores of all resources. Revisions in this module are those of the core feed.
+//! The caches and stores of all resources. Revisions here are those of the core feed, which excludes Leases and Events.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -138,7 +138,7 @@ impl Caches {
         self.custom_caches.get(storage_path)
     }
 
-    /// Replaces the set of cached custom resources. The caches of unchanged kinds are kept. `on_replace` runs atomically with
+    /// Sets the cached custom resources, keeping the caches of unchanged kinds. `on_replace` runs atomically with
     /// the replacement.
     pub async fn serve(
         &self,
@@ -153,7 +153,7 @@ impl Caches {
         self.by_path.values().cloned().chain(self.custom_caches.all())
     }
 
-    /// The core cache that a key (without the store's prefix and slash) belongs to, and the key within it.
+    /// Returns the core cache for a key that lacks the store's prefix and slash, and the key within that cache.
     pub(super) fn route<'a>(&self, key: &'a str) -> Option<(Arc<Cache>, &'a str)> {
         let (first, rest) = key.split_once('/')?;
         if let Some(cache) = self.by_path.get(first) {
@@ -164,7 +164,7 @@ impl Caches {
         self.by_path.get(path).cloned().or_else(|| self.custom(path)).map(|cache| (cache, rest))
     }
 
-    /// Every change of a core object up to this revision has been applied.
+    /// Returns the revision up to which every change of a core object has been applied.
     pub fn revision(&self) -> u64 {
         self.core.revision()
     }
@@ -247,12 +247,12 @@ impl Caches {
         self.core.latest().await
     }
 
-    /// Calls [`Feed::reach`] on the core feed.
+    /// Calls [`Feed::wait_for_committed`] on the core feed.
     pub async fn reach(&self, revision: u64) -> Result<(), ApiError> {
         self.core.reach(revision).await
     }
 
-    /// Calls [`Feed::reach_soon`] on the core feed.
+    /// Calls [`Feed::wait_unless_stalled`] on the core feed.
     pub async fn reach_soon(&self, revision: u64) -> Result<(), ApiError> {
         self.core.reach_soon(revision).await
     }

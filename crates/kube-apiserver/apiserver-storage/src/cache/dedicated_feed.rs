@@ -28,10 +28,10 @@ pub(super) struct DedicatedFeed {
     pub cache: Arc<Cache>,
     pub feed: Arc<Feed>,
     pub store: Store,
-    /// Unused if the store is a separate one.
+    /// Receives this resource's changes from the main store's watch. It is unused if the resource has a separate store.
     pub relay: Relay,
     prefix: String,
-    /// The key of the Lease location marker.
+    /// The etcd key of the marker that records which store holds the Leases.
     marker: Option<String>,
     /// Set for Leases in a separate store.
     user: Option<LeaseUser>,
@@ -201,7 +201,7 @@ impl DedicatedFeed {
                 () = &mut stalled, if !feed.is_relayed() => return Err(WatchEnd::Silent),
                 Some(key) = decryptable.next() => {
                     if key.strip_prefix(&self.prefix).is_some_and(|name| self.cache.is_unreadable(name)) {
-                        // The relist records the keys that still fail.
+                        // Forget all undecryptable keys. The relist records those that still fail to decrypt.
                         store.forget_undecryptable(|_| true);
                         return Err(WatchEnd::Behind);
                     }
@@ -222,7 +222,7 @@ impl DedicatedFeed {
     async fn apply(&self, mut batch: Vec<Change>, observer: Option<&Observer>) -> Result<(), WatchEnd> {
         let applied = self.feed.revision();
         batch.retain(|change| change.revision() > applied && self.owns(change.key()));
-        // A move deletes the Leases after it has changed the marker. Watchers must not see that.
+        // Moving Leases to another store changes the marker, then deletes them here. Watchers must not see that.
         if batch.iter().any(|change| self.marker.as_deref() == Some(change.key())) {
             return Err(WatchEnd::Behind);
         }

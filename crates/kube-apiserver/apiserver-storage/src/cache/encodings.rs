@@ -36,7 +36,7 @@ impl Drop for Reservation {
     }
 }
 
-/// A protobuf message, or YAML.
+/// An object's protobuf or YAML encoding, cached if the budget allows.
 #[derive(Debug, Default)]
 pub(super) struct Message {
     kept: OnceLock<Box<(Bytes, Reservation)>>,

@@ -32,7 +32,7 @@ pub struct Entry {
     pub revision: u64,
     /// Alternating keys and values, sorted by key.
     labels: Option<Arc<Strings>>,
-    /// In the order of the resource row's `selectable`.
+    /// The values of the selectable fields, in the order of the resource's `selectable` list.
     pub fields: Box<[Text]>,
     /// The object as it is served.
     pub body: Bytes,
@@ -165,14 +165,14 @@ impl Entry {
             return Cow::Borrowed(line);
         }
         let line = row.line(&self.value());
-        // The printer columns of a custom resource can repeat the whole object many times.
+        // Cache only rows smaller than the object. A CRD's printer columns can repeat the whole object many times.
         if line.size() < self.body.len() {
             self.small_encodings().line.set_if_empty(row, line.clone());
         }
         Cow::Owned(line)
     }
 
-    /// The object as a protobuf message, of the kind that `node` models.
+    /// Returns the object as the protobuf message that the schema `node` describes.
     pub fn message(&self, node: &Node) -> Bytes {
         self.encodings.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
     }
@@ -181,7 +181,7 @@ impl Entry {
         self.encodings.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
     }
 
-    /// The message of a `PartialObjectMetadata`.
+    /// Returns the object's `PartialObjectMetadata` as a protobuf message.
     pub fn partial_message(&self) -> Bytes {
         self.encodings.partial_message.get(|| wire::partial_object_metadata(&self.metadata()))
     }
@@ -251,7 +251,7 @@ impl Event {
         Self::new(EventType::Deleted, entry, Some(previous), revision, frame)
     }
 
-    /// Bytes this event keeps alive.
+    /// Returns the number of bytes that this event keeps in memory.
     pub fn weight(&self) -> usize {
         self.frame.len() + self.previous.as_ref().map_or(0, |p| p.body.len())
     }

@@ -14,7 +14,7 @@ use crate::store::{self, Store};
 pub(super) const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a reader waits for events before it requests a progress notification.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
-/// Readers waiting for one read of the store's revision.
+/// The most requests that may wait for one read of the store's revision.
 pub(super) const MAX_WAITERS: usize = 10_000;
 
 pub(super) type RevisionRequest = oneshot::Sender<Result<u64, Arc<store::Error>>>;
@@ -37,10 +37,10 @@ pub struct Feed {
     /// The feed whose store watch also delivers this one's changes.
     source: Option<Arc<Feed>>,
     pub(super) progress_wanted: Notify,
-    /// Since when the caches are known to be behind the store, and have not moved.
+    /// The time since which the caches have been behind the store without making progress.
     stalled: watch::Sender<Option<Instant>>,
     revisions: mpsc::Sender<RevisionRequest>,
-    /// This server's last write that may have revoked a permission or a token.
+    /// The revision of this server's last write that may have revoked a permission or a token.
     pub(super) last_revocation: AtomicU64,
     /// The revision of the Lease location marker at the last load.
     fence: AtomicU64,
@@ -60,7 +60,6 @@ impl Feed {
         }
     }
 
-    /// Creates a feed that shares the store and the watch of `source`.
     pub(super) fn relayed_by(source: &Arc<Self>) -> Self {
         Self { source: Some(source.clone()), ..Self::new(source.revisions.clone()) }
     }
@@ -174,7 +173,7 @@ impl Feed {
         })
     }
 
-    /// Like [`Feed::reach`], but fails at once if the feed is stalled. For callers that can read the store instead.
+    /// Like [`Feed::wait_for_committed`], but fails at once if the feed is stalled. The caller can then read the store.
     pub async fn reach_soon(&self, revision: u64) -> Result<(), ApiError> {
         if self.revision() < revision && self.stalled_since().is_some() {
             return Err(ApiError::too_large_resource_version(revision, self.revision()));
@@ -202,7 +201,6 @@ impl Feed {
         }
     }
 
-    /// Waits for the first load.
     pub async fn wait_loaded(&self) {
         // The sender lives as long as `self`.
         drop(self.progress.subscribe().wait_for(|revision| *revision > 0).await);

@@ -8,19 +8,19 @@ use apiserver_model::catalog::Kind;
 use super::Entry;
 use super::slot::{self, Slot};
 
-/// Up to this many objects are unpacked at once, which saves encoders that make two passes a second unpacking.
+/// A list of up to this many objects is unpacked up front, so that two-pass encoders do not unpack each object twice.
 pub(super) const MAX_UNPACKED: usize = 500;
 /// Decoding more Events than this would delay the other requests of a runtime thread.
 pub(super) const MAX_DECODED_INLINE: usize = 100;
 
-/// The same limit for large Helm releases and CRDs.
+/// The most large Helm releases or CRDs that are decoded on a runtime thread.
 const MAX_LARGE_INLINE: usize = 10;
 
 /// One version of a cached object, which stays compressed if it is.
 #[derive(Clone)]
 pub struct Handle {
     slot: Slot,
-    /// Set if it is compressed.
+    /// The kind, which is needed to unpack the object. It is set only if the object is compressed.
     packed_kind: Option<Arc<Kind>>,
 }
 
@@ -57,7 +57,7 @@ impl From<Arc<Entry>> for Handle {
 #[derive(Clone, Default)]
 pub struct Items {
     slots: std::vec::IntoIter<Slot>,
-    /// Set if any of them is compressed.
+    /// The kind, which is needed to unpack objects. It is set only if any of them is compressed.
     packed_kind: Option<Arc<Kind>>,
 }
 

@@ -18,7 +18,7 @@ const MIN_PAGE: u64 = 1000;
 const MAX_PAGE: u64 = 10_000;
 /// etcd counts all remaining keys for every page, so a page is at least this fraction (1/N) of them.
 const PAGE_DIVISOR: u64 = 50;
-/// Objects that are decoded before other tasks get the thread.
+/// How many objects are decoded before the task yields to others.
 pub(super) const YIELD_INTERVAL: usize = 64;
 /// The pause between the pages of a low-priority load.
 const LOW_PRIORITY_PAUSE: Duration = Duration::from_millis(500);

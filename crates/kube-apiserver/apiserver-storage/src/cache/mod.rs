@@ -69,7 +69,7 @@ pub struct Cache {
     written: AtomicU64,
     /// Set once the kind is removed or has another cache, so no more events will arrive.
     retired: AtomicBool,
-    /// Each watch without bookmarks has a clone, and sets it when it starts.
+    /// Keeps events from expiring by age. Each watch without bookmarks holds a clone, and sets the flag when it starts.
     history_hold: Arc<AtomicBool>,
 }
 
@@ -77,7 +77,7 @@ pub struct Cache {
 struct State {
     objects: BTreeSet<Slot>,
     packer: SlotPacker,
-    /// The last key that the sweep has visited.
+    /// The last key that the incremental compression in `sweep` has visited.
     last_swept_key: String,
     by_node: ByNode,
     /// The keys of unreadable objects.
@@ -136,12 +136,12 @@ impl Cache {
         self.written.load(Ordering::Acquire)
     }
 
-    /// The last change of this resource.
+    /// Returns the revision of the last change of this resource.
     pub fn revision(&self) -> u64 {
         self.state.read().revision
     }
 
-    /// Wakes when something of this resource has changed.
+    /// Returns a receiver that is notified when any object of this resource changes.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -170,7 +170,7 @@ impl Cache {
         (revision >= ring.floor()).then(|| events.map(|event| event.entry.clone()).collect())
     }
 
-    /// Everything in a namespace (all namespaces when empty).
+    /// Returns all objects in a namespace, or in all namespaces if `namespace` is empty.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry>> {
         self.snapshot(&Selection::within(namespace), None, 0).items.into_vec()
     }
@@ -281,7 +281,7 @@ impl Cache {
 pub(crate) struct RawChange {
     pub key: String,
     pub revision: u64,
-    /// `None`: deleted.
+    /// The new value, or `None` if the key was deleted.
     pub value: Option<Vec<u8>>,
 }
 

@@ -1,7 +1,7 @@
 //! Keeps objects of a separate store out of deleted namespaces, although no transaction spans two stores.
 //!
 //! A consistent list in a terminating namespace first rewrites a fence key in the separate store. Every create compares
-//! the key's revision. Either the namespace controller's list includes the object, or the create rechecks the namespace.
+//! the key's revision. So the namespace controller's list has the object, or the create rechecks the namespace.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,7 +34,7 @@ impl NamespaceFence {
     /// Returns `None` if the namespace is no longer active.
     pub async fn condition(&self, (key, admitted_at): (&str, u64)) -> Result<Option<(&str, u64)>, ApiError> {
         self.core.reach(admitted_at).await?;
-        // This must be read before the namespace.
+        // Load the fence revision before reading the namespace, so that the namespace is at least as new as the fence.
         let revision = self.revision.load(Ordering::Acquire);
         let namespace = self.namespaces.find(key.rsplit('/').next().unwrap_or_default())?;
         let is_active = namespace.is_some_and(|it| it.revision == admitted_at || !meta::is_deleting(&it.outline()));

@@ -20,7 +20,7 @@ use super::{Selection, State};
 /// One page of a list. Its objects may still be compressed.
 pub struct Snapshot {
     pub items: Items,
-    /// The items include all changes of this resource up to here.
+    /// The items reflect all changes of this resource up to this revision.
     pub revision: u64,
     /// The key after which the next page begins.
     pub next_after: Option<String>,
@@ -29,7 +29,7 @@ pub struct Snapshot {
 
 type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);
 
-/// Returns the selected objects at a revision that is not below the ring's floor: in key order after `after`, and at most
+/// Returns the selected objects at a revision that the ring still covers: in key order after `after`, and at most
 /// `limit` (0: all). Long selectors and decoding run without the lock, because a blocked writer stalls all caches.
 pub(super) fn read(
     kind: &Arc<Kind>,
@@ -51,7 +51,7 @@ pub(super) fn read(
     let only = selection.only_key().filter(|_| after.is_none());
     let keys = only.as_deref().map_or(keys, |key| (Bound::Included(key), Bound::Included(key)));
     let limit = if limit == 0 { usize::MAX } else { limit };
-    // One more object shows whether another page follows.
+    // Fetch one extra object, to find out whether another page follows.
     let wanted = limit.saturating_add(1);
     let needs_decoding = !selection.has_no_selectors() && (selection.is_long || slot::is_events(kind));
     let mut slots: Vec<Slot> = if needs_decoding {

@@ -1,4 +1,4 @@
-//! When a feed gives up a store watch, and when it tries again.
+//! The timeout after which a silent etcd watch is restarted, and the backoff between attempts.
 
 use std::time::Duration;
 

@@ -85,7 +85,7 @@ impl Caches {
         let revision = store.revision().await?;
         self.dedicated_feeds.iter().for_each(|dedicated| dedicated.relay.reset());
         let (loader, mut caches) = (Loader::new(store), self.core_caches());
-        // Pods take the longest.
+        // Load pods first, because they take the longest.
         caches.sort_by_key(|cache| !cache.kind.is("", "pods"));
         let reads = Vec::from_iter(caches.iter().map(|cache| loader.read(&cache.kind, revision)));
         let found = try_join_all(reads).await?;

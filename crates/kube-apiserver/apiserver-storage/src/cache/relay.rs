@@ -59,7 +59,7 @@ impl Relay {
         let mut queue = self.queue.lock();
         match queue.receiver {
             Receiver::Unstarted | Receiver::Detached => return,
-            // A write of another resource wakes no task.
+            // Only other resources changed, so advance the revision here instead of waking the receiver.
             Receiver::Idle if changes.is_empty() => return feed.advance(reached),
             _ if queue.bytes > MAX_BYTES => *queue = Queue { receiver: Receiver::Detached, ..Queue::default() },
             _ => {

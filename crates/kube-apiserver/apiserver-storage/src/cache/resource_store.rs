@@ -16,7 +16,7 @@ use super::{Cache, Entry, RawChange, WatchLost};
 use crate::store::memory::MemoryStore;
 use crate::store::{Error, Page, Precondition, Readability, Store, Stored, Written, lease_location};
 
-/// Resources of which any write may revoke a permission or a token, and those of which only a deletion may.
+/// Any write to these resources may revoke a permission or a token. For `REVOKING_ON_DELETE`, only a deletion may.
 pub(super) const REVOKING_RESOURCES: [&str; 7] =
     ["roles", "clusterroles", "rolebindings", "clusterrolebindings", "serviceaccounts", "secrets", "persistentvolumes"];
 pub(super) const REVOKING_ON_DELETE: [&str; 4] = ["pods", "minions", "volumeattachments", "resourceslices"];
@@ -67,7 +67,7 @@ pub struct ResourceStore {
     feed: Arc<Feed>,
     /// Set if the backend is not the main store.
     namespaces: Option<NamespaceFence>,
-    /// The key of the Lease location marker.
+    /// The etcd key of the marker that records which store holds the Leases.
     fence_key: Option<String>,
     replay: Replay,
     is_cache_paused: AtomicBool,
@@ -129,7 +129,7 @@ impl ResourceStore {
         if self.is_namespaced { cache.get(&[namespace, "/", name].concat()) } else { cache.get(name) }
     }
 
-    /// The server accepts no request before the core feed has loaded, so core resources count as following.
+    /// Core resources always count as `Following`, because the server accepts no request before they have loaded.
     fn phase(&self) -> Phase {
         if self.class == Class::Core { Phase::Following } else { self.feed.phase() }
     }
@@ -229,7 +229,7 @@ impl ResourceStore {
         }
     }
 
-    /// Writes an object if `precondition` holds. `precondition.guard` must name the namespace of a new object. Events can be written
+    /// Writes an object if `precondition` holds. Its `guard` must name a new object's namespace. Events can be written
     /// while their cache loads.
     pub async fn put(
         &self,
@@ -303,7 +303,7 @@ impl ResourceStore {
 
     /// Prepares the cache for a watch that resumes after `revision`. The inner error makes the client relist.
     pub async fn prepare_watch(&self, revision: u64) -> Result<Result<(), WatchLost>, ApiError> {
-        // The revision may be from before a restore, or from the store that held the resource before. Such a watch would
+        // The revision may predate a restore, or come from the store that held the resource before. Such a watch would
         // miss changes. Only the store can tell that from a cache that lags.
         if revision > self.feed.revision() {
             // Clients retry a watch after 429, but relist after other errors.

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use super::{Cache, Caches};
 
-/// The unit of ages.
+/// The interval at which events age. All ages in this module are counted in these ticks.
 const TICK: Duration = Duration::from_secs(30);
-/// Ten minutes, after which the store has been compacted too, by default.
+/// Events expire after ten minutes. By default, the store has compacted their revisions by then too.
 const MAX_AGE: usize = 20;
 /// Younger events are kept even beyond the budget: a client's last bookmark can be a minute old.
 const MIN_AGE: usize = 3;
@@ -42,7 +42,7 @@ fn tick(caches: &[Arc<Cache>], budget_bytes: usize) {
 }
 
 impl Cache {
-    /// Counts a tick, and returns the bytes that are left.
+    /// Ages the events by one tick, and returns the size in bytes of those that remain.
     fn age_history(&self) -> usize {
         let is_held = self.history_hold.swap(false, Ordering::AcqRel) || Arc::strong_count(&self.history_hold) > 1;
         let state = &mut *self.state.write();

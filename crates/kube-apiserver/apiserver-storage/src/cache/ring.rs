@@ -29,14 +29,14 @@ const READ_BYTES: usize = 256 << 10;
 const MIN_OBJECTS_FOR_SUMMARY: usize = 1000;
 /// The newest events also stay uncompressed, until the next tick.
 const RECENT_EVENTS: usize = 256;
-/// The same for events of large objects.
+/// How many of the newest events of large objects stay uncompressed.
 const RECENT_LARGE_EVENTS: usize = 32;
 /// The first sequence number. Lower ones are for prepended events.
 const FIRST_SEQUENCE: u64 = 1 << 32;
 
 pub(super) struct Ring {
     events: VecDeque<Record>,
-    /// One for each event, so that a watch can skip events without touching them.
+    /// A Bloom filter for each event, so that a filtered watch can skip events without reading them.
     filters: VecDeque<Bloom>,
     evicted: Option<Evicted>,
     /// The sequence number of the first event kept.
@@ -44,7 +44,7 @@ pub(super) struct Ring {
     /// All events with a greater revision are kept.
     floor: u64,
     bytes: usize,
-    /// The [end](Self::end) at each of the last ticks, newest first. They give the age of events.
+    /// The [end](Self::next_sequence) at each of the last ticks, newest first. They give the age of events.
     ticks: VecDeque<u64>,
 }
 
@@ -116,7 +116,7 @@ impl Ring {
         self.floor <= floor
     }
 
-    /// Adds all events after `since` and up to [`Self::known_since`], oldest first.
+    /// Adds all events after `since` and up to [`Self::history_start_revision`], oldest first.
     pub fn extend_history(&mut self, older: Vec<Arc<Event>>, since: u64, objects: usize) {
         let Some(evicted) = &mut self.evicted else {
             self.prepend(older, since, objects);
@@ -169,7 +169,7 @@ impl Ring {
         self.first += 1;
     }
 
-    /// Returns the total weight of the events.
+    /// Returns the total uncompressed size of the events.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -183,7 +183,6 @@ impl Ring {
         self.evicted.as_ref().map_or(self.floor, |evicted| evicted.since)
     }
 
-    /// The sequence number that the next event will get.
     pub fn end(&self) -> u64 {
         self.first + self.events.len() as u64
     }

@@ -58,7 +58,7 @@ impl Default for Selection {
 }
 
 impl Selection {
-    /// Everything in a namespace.
+    /// Selects all objects in a namespace.
     pub fn within(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), ..Self::default() }
     }

@@ -19,10 +19,10 @@ use super::{Entry, Selection};
 
 /// Selectable fields beyond this number are compared only after decoding.
 const HASHED_FIELDS: usize = 12;
-/// Fewer pods stay uncompressed, so that listing them copies nothing.
+/// With fewer pods than this, all stay uncompressed, so that listing them copies nothing.
 const PACK_PODS_FROM: usize = 16_384;
 const PACK_WORKLOADS_FROM: usize = 2048;
-/// Smaller Helm releases and CRDs stay ready to serve.
+/// Helm releases and CRDs below this size are not compressed.
 const LARGE_BYTES: usize = 16 << 10;
 
 /// One cached object. Slots are ordered by key.
@@ -42,14 +42,14 @@ pub(super) struct PackedEntry {
 }
 
 enum Body {
-    /// Differences from a similar object.
+    /// The body is compressed as its differences from a similar object.
     Similar(Packed),
     Large(Box<Dense>),
 }
 
 /// The information that selectors have without unpacking the body.
 enum Summary {
-    /// For Events, whose index would be as large as their compressed body.
+    /// Hashes of the selectable fields. Events use these, as their index would be as large as their compressed body.
     Hashes([u8; HASHED_FIELDS]),
     Index(Box<Index>),
 }

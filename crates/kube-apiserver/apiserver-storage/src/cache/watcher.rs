@@ -34,7 +34,7 @@ pub struct Watcher {
     /// A value that every selected object has.
     value: Option<ValueHash>,
     epoch: u64,
-    /// Events up to here are skipped: the client has seen them.
+    /// Events up to this revision are skipped, because the client has seen them.
     after: u64,
     /// The revision of the last returned event. The feed's revision reaches it slightly later.
     pub seen: u64,
@@ -77,7 +77,7 @@ impl Watcher {
         self.history_hold.insert(self.cache.history_hold.clone()).store(true, Ordering::Release);
     }
 
-    /// Waits for events; never returns an empty batch. `None`: there will be no more.
+    /// Waits for a non-empty batch of events. Returns `None` if there will be no more.
     pub async fn next(&mut self) -> Result<Option<Vec<Arc<Event>>>, WatchLost> {
         loop {
             let mut batch = self.poll()?;
@@ -93,7 +93,7 @@ impl Watcher {
         }
     }
 
-    /// Whether this watcher has seen all that concerns it, up to the revision that the caches had reached before the call.
+    /// Returns whether the watcher has seen all its events, up to the caches' revision before this call.
     pub fn is_drained(&self) -> bool {
         // Changes after the cache was retired go to its replacement.
         !self.cache.is_retired()

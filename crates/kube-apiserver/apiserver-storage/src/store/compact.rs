@@ -46,7 +46,7 @@ async fn relieve_pressure(store: &Store) -> Result<(), Error> {
     })
     .await?;
     let (used_bytes, quota_bytes) = (status.raft_used_db_size(), status.db_size_quota());
-    // Steps that a periodic compaction on another server has already removed free nothing.
+    // Try further targets if another server has already compacted past this one, because that frees no space now.
     while let Some(target) = store.pressure.target(used_bytes, quota_bytes, Instant::now()) {
         let oldest = last_compaction(target, |revision| store.check_revision(revision)).await?;
         let revision = quota_pressure::limit(oldest, target, used_bytes, quota_bytes);

@@ -15,9 +15,9 @@ use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 use super::{Config, tunneled};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The silence after which a connection is pinged, and the time allowed for the reply.
+/// The idle time after which a connection is pinged, and the time allowed for the reply.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
-/// The same with several members. The sum leaves a request time for a retry on another member. By default, etcd
+/// The keep-alive with several members, short enough for a request to be retried on another one. By default, etcd
 /// disconnects clients that ping more often than every 5 s, or without an open request.
 const FAILOVER_KEEP_ALIVE: (Duration, Duration) = (Duration::from_millis(5500), Duration::from_secs(3));
 

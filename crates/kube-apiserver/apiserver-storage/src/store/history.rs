@@ -15,7 +15,6 @@ use super::{Error, PAGE, Store, Stored, prefix_end, revision_of, signed, stored,
 pub enum SegmentWrite {
     /// Stores a key with a value from [`HistoryStore::encrypt`].
     Put(String, Vec<u8>),
-    /// Deletes a key.
     Delete(String),
 }
 

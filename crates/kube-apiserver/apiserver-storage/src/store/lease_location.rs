@@ -1,6 +1,6 @@
 //! Records which store holds the Leases, so that API servers with different flags cannot elect two leaders.
 //!
-//! Each store may have a [`Marker`]. Every Lease write compares the marker's revision, so changing the marker stops
+//! Each store may have a [`LocationMarker`]. Every Lease write compares the marker's revision, so changing it stops
 //! all writers at once. A cluster that never had a Lease override has no markers.
 //!
 //! Older and upstream API servers ignore the marker, so the main store also gets a Namespace key with an undecodable
@@ -21,7 +21,7 @@ pub fn key(prefix: &str) -> String {
     format!("/{}/leases-location", prefix.trim_matches('/'))
 }
 
-/// Returns the key of the guard, which sorts after all namespaces. The servers that it stops log it.
+/// Returns the undecodable Namespace key that stops older servers, which log it. It sorts after all namespaces.
 pub(super) fn guard_key(prefix: &str) -> String {
     format!("/{}/namespaces/~leases-were-moved/upgrade-this-server-or-move-them-back", prefix.trim_matches('/'))
 }
@@ -34,7 +34,7 @@ pub fn update_guard(prefix: &str, marker: &Marker) -> TxnOp {
     }
 }
 
-/// Returns the end of the range of the keys under `directory`. That of the namespaces leaves out the guard.
+/// Returns the end of the key range under `directory`. For namespaces, the range ends before [`guard_key`].
 pub(super) fn range_end(prefix: &str, directory: &str) -> Vec<u8> {
     if directory.strip_prefix(prefix) == Some("/namespaces/") {
         guard_key(prefix).into_bytes()

@@ -14,13 +14,13 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 /// A server stays registered this long after it has stopped, so its leaders step down before another copy is used.
 const REGISTRATION_TTL: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
-/// Much longer than a registration, which does not expire while the main store has no leader.
+/// Much longer than `REGISTRATION_TTL`, because a registration does not expire while the main store has no leader.
 const HEARTBEAT_TTL: Duration = Duration::from_secs(300);
 
 pub(crate) const OTHER_COPY: &str = "another API server uses a different copy of the Lease store: give all API servers \
                                      the same --etcd-servers-overrides, and stop the store that is obsolete";
 
-/// This server as a user of the Lease store.
+/// This server's registration and heartbeat for the separate Lease store.
 pub(crate) struct LeaseUser {
     id: uuid::Uuid,
     count: AtomicU64,
@@ -53,7 +53,7 @@ impl LeaseUser {
             let registered =
                 if written.is_ok() { main.put_with_ttl(&key, &value, REGISTRATION_TTL).await } else { written };
             match registered {
-                // Another server may have registered since the first look.
+                // Another server may have registered since the first check.
                 Ok(()) => conflict = find_conflict(main, separate, &directory, &key).await?,
                 Err(error) => tracing::warn!(%error, "failed to register as a user of the Lease store"),
             }

@@ -49,7 +49,7 @@ pub use self::overrides::Overrides;
 pub(crate) use self::readability::Readability;
 pub use self::watch::{Change, Changes, WatchEnd};
 
-/// The gRPC message limit. It exceeds any realistic page of `PAGE` objects, each of which can be up to 1.5 MiB.
+/// The gRPC message limit. It exceeds any realistic page of `PAGE_KEYS` objects, each of which can be up to 1.5 MiB.
 const MAX_MESSAGE_BYTES: usize = 512 << 20;
 /// Keys fetched per range request when a whole prefix is read.
 const PAGE: i64 = 2000;
@@ -79,7 +79,6 @@ pub const EXPIRED: &str = "The provided continue parameter is too old to display
 /// Upstream's error message for a list at a compacted resourceVersion.
 pub const TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
 
-/// A key's value as it is in the store.
 #[derive(Clone, Debug)]
 pub struct Stored {
     pub key: String,
@@ -118,7 +117,7 @@ pub struct Page {
     pub more: bool,
     /// The revision at which the page was read.
     pub revision: u64,
-    /// Keys in the range, this page's included.
+    /// The number of keys in the range, including those of this page.
     pub count: u64,
 }
 
@@ -158,7 +157,7 @@ impl Store {
         })
     }
 
-    /// `/registry`, without a trailing slash.
+    /// Returns the key prefix, such as `/registry`, without a trailing slash.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
@@ -177,7 +176,7 @@ impl Store {
         with_retries(Error::Write, |_| async { self.kv().txn(txn.clone()).await }).await
     }
 
-    /// The newest committed revision, by a linearizable read.
+    /// Returns the newest committed revision, using a linearizable read.
     pub async fn revision(&self) -> Result<u64, Error> {
         let answer = with_retries(Error::Read, |_| self.read_revision()).await?;
         revision_of(answer.header())
@@ -273,7 +272,7 @@ impl Store {
         self.kv().get(key, options).await
     }
 
-    /// One page of the keys in `[start, prefix's end)`, at a revision (0: now).
+    /// Reads one page of the keys under `prefix`, from `start` on. Revision 0 means the latest.
     pub async fn page(&self, prefix: &str, start: &str, revision: u64, limit: i64) -> Result<Page, Error> {
         let end = lease_location::range_end(&self.prefix, prefix);
         let options = GetOptions::new().with_range(end).with_limit(limit).with_revision(signed(revision));
@@ -292,7 +291,7 @@ impl Store {
         let (mut start, mut revision, mut limit) = (prefix.to_owned(), 0, PAGE);
         loop {
             let page = self.page(prefix, &start, revision, limit).await?;
-            // The store counts all remaining keys for every page.
+            // etcd counts all remaining keys for every page, so use larger pages when many keys remain.
             limit = signed(page.count / 25).clamp(PAGE, MAX_PAGE);
             revision = page.revision;
             let last = page.items.last().map(|s| s.key.clone());
@@ -485,7 +484,7 @@ fn stored(kv: KeyValue) -> Stored {
     Stored { key: String::from_utf8_lossy(&key).into_owned(), value, revision, is_stale: false }
 }
 
-/// The first key after all that start with `prefix`.
+/// Returns the first key that sorts after all keys with this prefix.
 fn prefix_end(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     while let Some(last) = end.pop() {

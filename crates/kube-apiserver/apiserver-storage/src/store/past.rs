@@ -7,7 +7,7 @@ use etcd_client::{EventType, WatchOptions};
 
 use super::{Changes, Error, Store, Stored, WatchEnd, signed, stored, unsigned};
 
-/// The silence after which a progress notification is requested again. etcd drops the request of a watch that is
+/// The idle time after which a progress notification is requested again. etcd drops the request of a watch that is
 /// catching up, and serves such watches every 100 ms.
 const PROGRESS_RETRY: Duration = Duration::from_millis(150);
 /// An old etcd has to send the changes of all resources, so it is asked for at most this many revisions.

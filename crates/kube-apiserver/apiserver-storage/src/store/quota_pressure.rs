@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The store's size is checked each time the watch has delivered this much.
+/// A step is this many bytes of writes, as seen by the watch. The store's size is checked after each step.
 const STEP_BYTES: usize = 32 << 20;
-/// The newest steps are never compacted early, so that other API servers and paginated lists can continue.
+/// This many of the newest steps are never compacted early, so that other API servers and paginated lists can continue.
 const KEPT_STEPS: usize = 4;
-/// Younger steps are kept too, until three quarters of the quota are in use.
+/// Revisions younger than this are not compacted early, unless three quarters of the quota are in use.
 const KEPT_TIME: Duration = Duration::from_secs(60);
 /// Removing two steps for each new one shrinks the store without a long pause.
 const COMPACTED_STEPS: usize = 2;
@@ -62,7 +62,7 @@ impl QuotaPressure {
     }
 }
 
-/// Limits an early compaction from `oldest` to `target`. A server's first step includes all history from before it started.
+/// Limits an early compaction from `oldest` to `target`. A server's first step includes all history before its start.
 pub(super) fn limit(oldest: u64, target: u64, used_bytes: i64, quota_bytes: i64) -> u64 {
     if is_urgent(used_bytes, or_default(quota_bytes)) { target } else { target.min(oldest + MAX_REVISIONS) }
 }

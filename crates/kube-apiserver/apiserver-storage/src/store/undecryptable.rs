@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::Store;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Keys retried in one interval.
+/// How many keys are retried in one interval.
 const RETRY_BATCH: usize = 16;
 
 #[derive(Default)]

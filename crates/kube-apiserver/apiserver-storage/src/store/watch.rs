@@ -12,7 +12,6 @@ use super::{Error, MAX_MESSAGE_BYTES, Store, Stored, lease_location, unsigned};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One key's change.
 #[derive(Debug)]
 pub enum Change {
     Put(Stored),

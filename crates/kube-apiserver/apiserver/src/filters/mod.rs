@@ -83,7 +83,7 @@ fn with_deadline(body: ResponseBody, seat: Option<Seat>, left: Duration) -> Resp
     if is_short { body } else { DeadlineBody::within(left, body, seat).boxed_unsync() }
 }
 
-/// Keeps something alive for as long as a body is sent.
+/// Keeps `held` alive until the body has been sent.
 fn hold_while_sending(body: ResponseBody, held: impl Send + 'static) -> ResponseBody {
     let carry = move |error| {
         let _held = &held;
@@ -310,7 +310,7 @@ impl Chain {
             // A stream has no media type, so the Accept header does not matter.
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
             Err(error) => {
-                // A Status has every encoding, even if the requested object does not. It is never a Table.
+                // A Status supports every encoding, even those that the requested object lacks. It is never a Table.
                 let for_status = Accept::parse(&request.headers, &request.query, Offer::default());
                 let for_status = for_status.ok().filter(|accept| accept.shape == Accept::default().shape);
                 request.accept.encoding = for_status.unwrap_or_default().encoding;
@@ -466,7 +466,7 @@ fn requested_timeout(request: &Request) -> Result<Option<Duration>, ApiError> {
     Ok((nanoseconds > 0).then(|| Duration::from_nanos(nanoseconds.unsigned_abs())))
 }
 
-/// The client's own id for the request, or a new one.
+/// Returns the audit ID that the client sent, or else a new one.
 fn audit_id(request: &http::Request<Incoming>) -> HeaderValue {
     const MAX_AUDIT_ID: usize = 64;
     let given = request.headers().get("audit-id").filter(|v| !v.is_empty() && v.len() <= MAX_AUDIT_ID);

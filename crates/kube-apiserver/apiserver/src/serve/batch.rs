@@ -21,7 +21,7 @@ thread_local! {
     static IS_FLUSH_DEFERRED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Polls a connection over [`Batched`] until it has no deferred flush. The task could wake itself instead, but that
+/// Polls a connection over [`BatchedStream`] until no flush is deferred. The task could wake itself instead, but that
 /// also wakes another thread.
 pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output = T> + Send {
     std::future::poll_fn(move |cx| {
@@ -39,7 +39,7 @@ pub struct Batched<S> {
     /// Whether to batch. Only HTTP/2 flushes at every poll. A client that negotiated it may still speak HTTP/1.1, so
     /// the first write decides.
     batches: Option<bool>,
-    /// Bytes since the last real flush.
+    /// The bytes written since the last flush that was not deferred.
     waiting: usize,
     has_grown: bool,
 }

@@ -11,9 +11,9 @@ use http::{Method, Uri};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The longest wait.
+/// The longest time that a renewal waits for its batch.
 const WINDOW: Duration = Duration::from_millis(20);
-/// The renewals per second of 2,500 nodes. With fewer, a window would add more latency than it saves CPU time.
+/// Batching starts at this many renewals per second (2,500 nodes). Below that, the latency outweighs the CPU savings.
 const MIN_RATE: u32 = 250;
 const SECOND: Duration = Duration::from_secs(1);
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";

@@ -64,7 +64,7 @@ const MAX_HEADER_BYTES: u32 = 1 << 20;
 const MAX_HEADER_LINES: usize = 1024;
 /// The pause after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections accepted before handshakes get a turn. Others wait in the backlog, where their timeout has not started.
+/// How many connections are accepted before yielding to handshakes. The rest wait in the backlog, without a timeout.
 const ACCEPT_BATCH: u64 = 16;
 
 /// The queues in which nodes' requests wait before the filter chain.
@@ -180,7 +180,7 @@ struct Peer {
     presented: PeerCertificates,
     user: Option<User>,
     host: Option<HostCertificate>,
-    /// The same certificate, when it may be a front proxy's.
+    /// The client's certificate again, for verification as that of a front proxy.
     as_proxy: Option<PeerCertificates>,
 }
 

@@ -9,7 +9,7 @@ use apiserver_storage::cache::Caches;
 use http::{Method, Uri};
 use tokio::sync::Semaphore;
 
-/// Paced requests that start in one round of the runtime's scheduler.
+/// How many of these requests may start in one round of the runtime's scheduler.
 const PER_ROUND: usize = 32;
 /// How long a request waits for the caches here, where it takes far less memory than in the filter chain.
 const STARTUP_WAIT: Duration = Duration::from_secs(30);

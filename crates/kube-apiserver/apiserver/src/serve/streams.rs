@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-/// Watches polled between two writes. h2 never shrinks its frame queue, so a larger batch costs memory.
+/// How many watches are polled between two writes. h2 never shrinks its frame queue, so a larger batch costs memory.
 const BATCH: usize = 16;
 /// How long watches are polled before other tasks get a turn.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -33,11 +33,11 @@ struct Inbox(Mutex<Work>);
 #[derive(Default)]
 struct Work {
     new_watches: Vec<Task>,
-    /// Indexes into [`Driver::watches`].
+    /// Indexes into [`ConnectionDriver::watches`].
     woken_watches: VecDeque<usize>,
     is_connection_woken: bool,
     is_closed: bool,
-    /// Unset while the task runs: a task that wakes itself also wakes another thread.
+    /// The task's waker. It is `None` while the task runs, because a task that wakes itself also wakes another thread.
     task: Option<Waker>,
 }
 
@@ -81,7 +81,6 @@ impl Wake for WatchWaker {
     }
 }
 
-/// The executor of one connection's streams.
 #[derive(Clone)]
 pub struct Streams {
     runtime: Handle,

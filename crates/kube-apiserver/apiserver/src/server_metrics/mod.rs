@@ -56,7 +56,7 @@ impl Metrics {
             ),
             unavailable: family(
                 r,
-                // The registry adds the suffix again. Without it, this is the name of a gauge in `state_collector`.
+                // The registry appends `_total` again. The name without that suffix is a gauge in `state_collector`.
                 "aggregator_unavailable_apiservice_total".trim_end_matches("_total"),
                 "Number of times an APIService was found unavailable",
                 ["name", "reason"],

@@ -19,7 +19,7 @@ const PATHS: [&str; 7] = ["/healthz", "/livez", "/readyz", "/metrics", "/version
 
 /// The labels of a request. Unknown resources and methods get no series of their own, because clients can make them up.
 pub struct Series {
-    /// In the order of `LABELS`.
+    /// The label values, in the order of `LABELS`.
     values: [Text; 7],
     is_dry_run: bool,
     /// Set for a deprecated API: the release that removes it, or empty if none is planned.

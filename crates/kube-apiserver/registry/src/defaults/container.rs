@@ -1,4 +1,4 @@
-//! Containers, their ports, probes, hooks and environment.
+//! The defaults of containers and their ports, probes, hooks and environment variables.
 
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, EnvVar, EphemeralContainer, HTTPGetAction, Lifecycle, Probe, ResourceRequirements,

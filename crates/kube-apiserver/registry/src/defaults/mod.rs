@@ -51,12 +51,11 @@ pub(crate) fn percent(value: u8) -> IntOrString {
     IntOrString::String(format!("{value}%"))
 }
 
-/// The quantity that an absent one reads back as.
+/// Returns the zero quantity, which upstream writes in place of an absent one.
 pub(crate) fn zero() -> Quantity {
     Quantity("0".to_owned())
 }
 
-/// Rounds quantities up to thousandths.
 pub(crate) fn round<const N: usize>(lists: [&mut Option<ResourceList>; N]) {
     for quantity in lists.into_iter().flatten().flat_map(|list| list.values_mut()) {
         if let Ok(amount) = quantity.0.parse::<api::quantity::Quantity>()

@@ -26,7 +26,6 @@ pub fn pod_spec(spec: &mut PodSpec) {
     drop_gated(spec);
 }
 
-/// Applies the defaults that only pods get.
 pub(crate) fn pod_only(spec: &mut PodSpec) {
     fill(&mut spec.enable_service_links, true);
     if spec.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) {

@@ -1,4 +1,4 @@
-//! Pod templates.
+//! The defaults of pod templates.
 
 use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -1,4 +1,4 @@
-//! Volumes: file modes, types and the old drivers' own defaults.
+//! The defaults of volumes: file modes, types, and the settings of legacy in-tree drivers.
 
 use k8s_openapi::api::core::v1::{
     AzureDiskVolumeSource, DownwardAPIVolumeFile, PersistentVolumeClaimSpec, PersistentVolumeSpec, Volume,
@@ -43,7 +43,7 @@ pub fn volume(v: &mut Volume) {
     }
 }
 
-/// The names of the sources that a volume sets, in the order of the type's fields.
+/// Returns the names of the sources that a volume sets, in the order of the type's fields.
 pub fn sources(v: &Volume) -> Vec<&'static str> {
     let set = [
         (v.empty_dir.is_some(), "emptyDir"),

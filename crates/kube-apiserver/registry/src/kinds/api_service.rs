@@ -72,7 +72,7 @@ impl Strategy for Rules {
     }
 }
 
-/// The condition of an APIService without a service.
+/// Returns the Available condition of an APIService that has no Service.
 pub fn local(now: jiff::Timestamp) -> APIServiceCondition {
     APIServiceCondition {
         type_: "Available".to_owned(),

@@ -51,7 +51,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut CustomResourceDefinition, _ctx: &Context) {
-        // Go always writes the names. If encoding had to add them, the whole CRD would be decoded again.
+        // Go always writes `acceptedNames`. Set them here, because adding them during encoding forces another decoding.
         object.status =
             Some(CustomResourceDefinitionStatus { accepted_names: Some(Default::default()), ..Default::default() });
         record_storage_version(object);

@@ -1,4 +1,4 @@
-//! Endpoints: the old form of a service's addresses.
+//! Endpoints, the predecessor of EndpointSlice.
 
 use std::net::IpAddr;
 

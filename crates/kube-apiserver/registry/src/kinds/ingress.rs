@@ -75,7 +75,7 @@ impl Strategy for Rules {
     }
 }
 
-/// The class in the old annotation, and that in the spec.
+/// Returns the ingress class from the legacy annotation, and the one from the spec.
 fn classes(object: &Ingress) -> (Option<&String>, Option<&String>) {
     let annotated = object.metadata.annotations.as_ref().and_then(|all| all.get(CLASS));
     (annotated, object.spec.as_ref().and_then(|s| s.ingress_class_name.as_ref()))

@@ -19,7 +19,7 @@ const OLD_UID_LABEL: &str = "controller-uid";
 const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const OLD_NAME_LABEL: &str = "job-name";
 const MAX_INDEXED: i32 = 100_000;
-/// The limit on parallelism and on failed indexes, for a Job with more than `MAX_INDEXED` completions.
+/// The limit on parallelism and on failed indexes, for a Job with more than `MAX_INDEXED_COMPLETIONS` completions.
 const MAX_PARALLEL_INDEXES: i32 = 10_000;
 const MAX_MANAGER_BYTES: usize = 63;
 

@@ -199,7 +199,7 @@ fn round_amounts(status: &mut PodStatus) {
     }
 }
 
-/// Fields whose feature gates are off in 1.36.
+/// Drops the status fields whose feature gates are off in 1.36.
 fn drop_gated(status: &mut PodStatus) {
     status.node_allocatable_resource_claim_statuses = None;
     for container in containers(status) {

@@ -17,7 +17,7 @@ impl Strategy for Rules {
 
     const PREPARE_KEEPS_SPEC: bool = true;
 
-    /// Drops the fields of further gates, which cannot be switched on.
+    /// Drops the fields that depend on other feature gates, which cannot be switched on.
     fn default(&self, object: &mut PodGroup) {
         let spec = &mut object.spec;
         (spec.disruption_mode, spec.priority, spec.priority_class_name) = (None, None, None);
@@ -93,7 +93,7 @@ pub fn drop_membership(new: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// Returns whether a pod or pod template has a `schedulingGroup`, which [`drop_membership`] may remove.
+/// Returns whether a pod or pod template has a `schedulingGroup`, which [`drop_scheduling_group`] may remove.
 pub fn has_membership(object: &Value) -> bool {
     POD_SPECS.iter().any(|pointer| names_group(object, pointer))
 }

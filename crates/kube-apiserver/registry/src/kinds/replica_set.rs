@@ -88,7 +88,7 @@ pub(super) fn counts(all: &[(Option<i32>, &str); 4], path: &Path, errs: &mut Err
     counts_are_consistent(all, path, errs);
 }
 
-/// No count may exceed `replicas`, and only ready replicas can be available. `all` is ordered as for [`counts`].
+/// No count may exceed `replicas`, and only ready replicas can be available. `all` is ordered as described above.
 pub(super) fn counts_are_consistent(all: &[(Option<i32>, &str)], path: &Path, errs: &mut ErrorList) {
     let replicas = all[0].0.unwrap_or(0);
     for (count, name) in &all[1..] {

@@ -78,7 +78,7 @@ fn drop_deallocated_statuses(new: &mut ResourceClaim, old: &ResourceClaim) {
     }
 }
 
-/// Driver, pool and device of each result.
+/// Returns the driver, pool and device name of each allocation result.
 fn allocated(claim: &ResourceClaim) -> BTreeSet<[String; 3]> {
     let allocation = claim.status.as_ref().and_then(|status| status.allocation.as_ref());
     let results = allocation.and_then(|allocation| allocation.devices.as_ref()).and_then(|d| d.results.as_ref());

@@ -114,7 +114,7 @@ fn masked(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
     }
 }
 
-/// The new claim templates with the allowed changes undone: another notation and, unlike upstream, a larger size.
+/// Returns the new PVC templates without the allowed changes: equivalent notations and, unlike upstream, a larger size.
 fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec<PersistentVolumeClaim>> {
     let mut claims = new.volume_claim_templates.clone()?;
     for (now, was) in claims.iter_mut().zip(old.volume_claim_templates.iter().flatten()) {
@@ -167,7 +167,7 @@ fn validate_fixed(s: &StatefulSetSpec, errs: &mut ErrorList) {
 fn with_claims(s: &StatefulSetSpec) -> PodTemplateSpec {
     let mut template = s.template.clone();
     let pod = template.spec.get_or_insert_default();
-    // The controller overwrites both.
+    // The StatefulSet controller overwrites the hostname and subdomain, so they are not validated.
     (pod.hostname, pod.subdomain) = (None, None);
     let volumes = pod.volumes.get_or_insert_default();
     let claimed: BTreeSet<&str> =

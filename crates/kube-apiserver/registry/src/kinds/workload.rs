@@ -15,7 +15,7 @@ impl Strategy for Rules {
 
     const PREPARES: bool = false;
 
-    /// Drops the fields of further gates, which cannot be switched on.
+    /// Drops the fields that depend on other feature gates, which cannot be switched on.
     fn default(&self, object: &mut Workload) {
         for template in &mut object.spec.pod_group_templates {
             let PodGroupTemplate { name, scheduling_policy, .. } = std::mem::take(template);

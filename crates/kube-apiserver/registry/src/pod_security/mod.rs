@@ -163,7 +163,7 @@ pub fn check(standard: Standard, metadata: &ObjectMeta, spec: &PodSpec) -> Vec<F
     applicable.filter_map(|check| check.revision(standard.version)?(&pod)).collect()
 }
 
-/// `privileged (container "c" must not set securityContext.privileged=true), hostPort (..)`
+/// Formats violations like `privileged (container "c" must not set securityContext.privileged=true), hostPort (..)`
 pub fn details(findings: &[Finding]) -> String {
     let one = |finding: &Finding| format!("{} ({})", finding.reason, finding.detail);
     findings.iter().map(one).collect::<Vec<_>>().join(", ")

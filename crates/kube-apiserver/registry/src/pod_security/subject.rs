@@ -69,13 +69,13 @@ pub fn plural<'a>(one: &'a str, many: &'a str, count: usize) -> &'a str {
     if count == 1 { one } else { many }
 }
 
-/// `"a", "b"`
+/// Formats items like `"a", "b"`.
 pub fn quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| format!("\"{}\"", item.as_ref())).collect();
     items.join(", ")
 }
 
-/// `container "a"`, `containers "a", "b"`
+/// Formats names like `container "a"` or `containers "a", "b"`.
 pub fn containers(names: &[&str]) -> String {
     format!("{} {}", plural("container", "containers", names.len()), quoted(names))
 }
@@ -87,7 +87,7 @@ pub fn setters(pod: bool, names: &[&str]) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(" and "))
 }
 
-/// `container "a" uses hostPort 80`, in singular or plural.
+/// Formats a message like `container "a" uses hostPort 80`, in singular or plural.
 pub fn uses(names: &[&str], one: &str, many: &str, what: &BTreeSet<String>, list: &str) -> String {
     let uses = plural("uses", "use", names.len());
     format!("{} {uses} {} {list}", containers(names), plural(one, many, what.len()))

@@ -11,7 +11,7 @@ use crate::validation::text;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
-/// `gold.storageclass.storage.k8s.io/requests.storage`
+/// Follows the class name in quota resources such as `gold.storageclass.storage.k8s.io/requests.storage`.
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 
 pub(crate) fn is_measured(name: &str) -> bool {

@@ -9,7 +9,7 @@ use k8s_openapi::api::resource::v1::{DeviceClass, DeviceRequest, ResourceClaim};
 use crate::amounts::Amounts;
 use crate::validation::text;
 
-/// `gpu.deviceclass.resource.k8s.io/devices`
+/// Follows the class name in quota resources such as `gpu.deviceclass.resource.k8s.io/devices`.
 const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 /// A request for all devices is charged the most that a claim can be allocated.
 const MAX_ALLOCATED: i64 = 32;

@@ -7,7 +7,6 @@ use serde::Deserialize;
 use super::{Demand, Subject, resource_name};
 use crate::amounts::Amounts;
 
-/// The `limitedResources` list.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct LimitedResources(Vec<LimitedResource>);
 

@@ -73,12 +73,12 @@ pub fn tracked(name: &str) -> Option<Tracked<'_>> {
     }
 }
 
-/// How quotas name a resource: `secrets`, `deployments.apps`.
+/// Returns the name of a resource in quotas, such as `secrets` or `deployments.apps`.
 pub fn resource_name(group: &str, plural: &str) -> String {
     if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") }
 }
 
-/// Whether a quota limits anything of a resource.
+/// Returns whether a quota has any limit that applies to objects of this resource.
 pub fn concerns(quota: &ResourceQuota, resource: &str) -> bool {
     let hard = quota.status.iter().flat_map(|s| s.hard.iter().flatten());
     hard.into_iter().any(|(name, _)| Tracked::of(resource).is_limited_by(name))
@@ -91,7 +91,7 @@ pub enum Subject<'a> {
     Pod(Cow<'a, Pod>),
     Service(Cow<'a, Service>),
     Claim(Cow<'a, PersistentVolumeClaim>),
-    /// A ResourceClaim, with its usage [`as_extended`] resources.
+    /// A ResourceClaim, with its usage [`usage_as_extended_resources`] resources.
     DeviceClaim(Cow<'a, ResourceClaim>, Amounts),
     Object(Cow<'a, str>),
 }
@@ -149,7 +149,7 @@ impl Subject<'_> {
         }
     }
 
-    /// Whether it is in all scopes of a quota.
+    /// Returns whether the object matches all scopes of a quota.
     pub fn is_covered_by(&self, quota: &ResourceQuota) -> bool {
         let Some(spec) = &quota.spec else { return true };
         let exists =
@@ -177,7 +177,7 @@ fn selects(scope: &Requirement, value: Option<&str>) -> bool {
     }
 }
 
-/// A write, as far as quotas are concerned.
+/// The parts of a write that quota evaluation needs.
 #[derive(Clone, Debug)]
 pub struct Demand {
     pub new: Subject<'static>,
@@ -222,7 +222,6 @@ pub fn admit(quotas: &[ResourceQuota], demand: &Demand, now: Timestamp) -> Resul
     quotas.iter().map(|quota| charge(quota, demand, now)).collect()
 }
 
-/// Adds to the quota's usage.
 pub fn add(quota: &mut ResourceQuota, added: &Amounts) {
     let used = &mut quota.status.get_or_insert_default().used;
     let mut sum = Amounts::of(used.as_ref());
@@ -230,7 +229,7 @@ pub fn add(quota: &mut ResourceQuota, added: &Amounts) {
     *used = Some(sum.into());
 }
 
-/// Reverts [`add`].
+/// Reverts [`add_usage`].
 pub fn refund(quota: &mut ResourceQuota, added: &Amounts) {
     let used = &mut quota.status.get_or_insert_default().used;
     let mut rest = Amounts::of(used.as_ref());

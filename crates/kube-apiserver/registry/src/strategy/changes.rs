@@ -18,7 +18,7 @@ pub enum Changed {
     Anything,
 }
 
-/// The spec's fields in [`Changed::PodAdditions`], besides the `volumeMounts` of [`CONTAINERS`].
+/// The spec's fields in [`ChangedParts::PodAdditions`], besides the `volumeMounts` of [`CONTAINERS`].
 const POD_ADDITIONS: [&str; 8] = [
     "imagePullSecrets",
     "preemptionPolicy",

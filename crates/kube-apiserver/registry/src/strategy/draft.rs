@@ -18,7 +18,7 @@ pub struct Conversions {
     pub decoded_old: u32,
     /// Encodings of the new object.
     pub encoded: u32,
-    /// Decodings of only the [`Changed`] fields, and encodings that skip the spec.
+    /// Decodings of only the [`ChangedParts`] fields, and encodings that skip the spec.
     pub partial: u32,
 }
 
@@ -89,25 +89,25 @@ impl Draft {
         self.tree
     }
 
-    /// Applies defaults, like [`Erased::fill_defaults`].
+    /// Applies defaults, like [`ErasedStrategy::fill_defaults`].
     pub fn defaulted(strategy: &dyn Erased, tree: Value) -> Result<Self, Error> {
         let mut draft = Self::from(tree);
         strategy.fill_defaults(&mut draft.tree, &mut draft.decoded).map(|()| draft)
     }
 
-    /// Prepares a new object, like [`Erased::prepare_create`].
+    /// Prepares a new object, like [`ErasedStrategy::prepare_create`].
     pub fn prepare_create(&mut self, strategy: &dyn Erased, ctx: &Context) -> Result<(), Error> {
         self.find_undeclared_edits();
         strategy.prepare_create(&mut self.tree, ctx, &mut self.decoded)
     }
 
-    /// Prepares an update, like [`Erased::prepare_update`].
+    /// Prepares an update, like [`ErasedStrategy::prepare_update`].
     pub fn prepare_update(&mut self, strategy: &dyn Erased, old: &Value, ctx: &Context) -> Result<(), Error> {
         self.find_undeclared_edits();
         strategy.prepare_update(&mut self.tree, old, ctx, &mut self.decoded)
     }
 
-    /// Returns the errors and warnings of the prepared object, like [`Erased::check`], and frees the typed objects.
+    /// Validates the prepared object, like [`ErasedStrategy::check`], and frees the typed objects.
     pub fn check(&mut self, strategy: &dyn Erased, old: Option<&Value>, ctx: &Context) -> Result<Checked, Error> {
         self.find_undeclared_edits();
         strategy.check(&self.tree, old, ctx, &mut self.decoded)

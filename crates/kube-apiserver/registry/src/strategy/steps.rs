@@ -1,4 +1,4 @@
-//! Runs the steps of a typed strategy on a JSON tree, converting only what an earlier step has not left in [`Decoded`].
+//! Runs the steps of a typed strategy on a JSON tree, reusing what earlier steps have left in [`DecodedObjects`].
 
 use std::collections::BTreeSet;
 

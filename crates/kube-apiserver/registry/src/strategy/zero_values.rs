@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::changes::Changed;
 
-/// The work for one field of an object.
+/// Says which zero value to fill in for one field of an object, and for the fields below it.
 struct Step {
     name: &'static str,
     /// The value to write if the field is absent or an empty list.

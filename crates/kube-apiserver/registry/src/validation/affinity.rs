@@ -1,4 +1,4 @@
-//! Affinity to nodes and pods.
+//! Validates node affinity, pod affinity and pod anti-affinity.
 
 use std::collections::{BTreeMap, BTreeSet};
 

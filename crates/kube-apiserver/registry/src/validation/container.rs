@@ -1,4 +1,4 @@
-//! Containers of all three lists: init, main, ephemeral.
+//! Validates init containers, regular containers and ephemeral containers.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,6 @@ const RESTART_POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
 const MAX_RESTART_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 
-/// Validates `spec.containers`.
 pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     if list.is_empty() {
         errs.push(Error::required(path, ""));
@@ -115,7 +114,7 @@ pub fn ephemeral_containers(
     }
 }
 
-/// The part of an ephemeral container that the shared rules look at.
+/// Converts an ephemeral container to a Container with the fields that the shared rules validate.
 fn as_container(e: &EphemeralContainer) -> Container {
     Container {
         name: e.name.clone(),

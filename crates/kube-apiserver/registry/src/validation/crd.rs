@@ -1,4 +1,4 @@
-//! The spec of a CustomResourceDefinition.
+//! Validates the spec of a CustomResourceDefinition.
 //!
 //! Before validation, upstream moves the fields that all versions share to the spec itself. Their errors therefore have
 //! paths such as `spec.validation.openAPIV3Schema`, not `spec.versions[0].schema.openAPIV3Schema`.
@@ -118,7 +118,7 @@ fn per_version_fields(versions: &[CustomResourceDefinitionVersion], spec: &Path,
     );
     let columns = "additionalPrinterColumns";
     check_field(versions, |v| v.additional_printer_columns.as_ref(), spec, (columns, columns), errs, version::columns);
-    // Even when they are the same, they must fit the schema of each version.
+    // Even if all versions share their selectable fields, those must be valid for each version's schema.
     let shared = versions.iter().all(|version| version.selectable_fields == versions[0].selectable_fields);
     for (at, version) in versions.iter().enumerate() {
         let path = if shared { spec.clone() } else { spec.child("versions").index(at) };

@@ -58,7 +58,7 @@ fn field(text: &str, bounds: &Bounds) -> Result<(), String> {
     text.split(',').filter(|expression| !expression.is_empty()).try_for_each(|expression| range(expression, bounds))
 }
 
-/// `number`, `from-to`, `*`, each with an optional `/step`.
+/// Checks one item of a field: `number`, `from-to` or `*`, each with an optional `/step`.
 fn range(expression: &str, bounds: &Bounds) -> Result<(), String> {
     let steps: Vec<&str> = expression.split('/').collect();
     let ends: Vec<&str> = steps[0].split('-').collect();

@@ -103,7 +103,6 @@ fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     });
 }
 
-/// Validates a driver's opaque configuration.
 pub(crate) fn configuration(
     given: Option<&OpaqueDeviceConfiguration>,
     is_unchanged: bool,
@@ -119,7 +118,6 @@ pub(crate) fn configuration(
     object(&given.parameters.0, max, &path.child("parameters"), errs);
 }
 
-/// Accepts any JSON object up to `max` bytes.
 pub(crate) fn object(value: &Value, max: usize, path: &Path, errs: &mut ErrorList) {
     if value.is_null() {
         errs.push(Error::required(path, ""));

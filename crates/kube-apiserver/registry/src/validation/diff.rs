@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// Unchanged lines on either side of a change.
 const CONTEXT: usize = 3;
-/// With more pairs of lines than this between the first change and the last, all of them count as changed.
+/// If the changed region has more pairs of an old and a new line than this, all of its lines are shown as changed.
 const MAX_PAIRS: usize = 1 << 20;
 /// A diff is cut off after so many lines.
 const MAX_LINES: usize = 2000;
@@ -41,12 +41,11 @@ fn with_sign<'a>(sign: char, lines: &[&'a str]) -> Vec<Line<'a>> {
     lines.iter().map(|line| (sign, *line)).collect()
 }
 
-/// Aligns the lines by their longest common subsequence.
 fn aligned<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
     if (old.len() + 1).saturating_mul(new.len() + 1) > MAX_PAIRS {
         return [with_sign('-', old), with_sign('+', new)].concat();
     }
-    // `common[i][j]` is the length of that subsequence for `old[i..]` and `new[j..]`.
+    // `common[i][j]` is the length of the longest common subsequence of `old[i..]` and `new[j..]`.
     let mut common = vec![vec![0_u16; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {

@@ -74,7 +74,7 @@ fn value_from(source: &EnvVarSource, value: &str, path: &Path, errs: &mut ErrorL
     }
 }
 
-/// `metadata.labels['x']` split into its field and its key.
+/// Splits a path such as `metadata.labels['x']` into its field and its key.
 fn subscript(field_path: &str) -> Option<(&str, &str)> {
     let (field, rest) = field_path.split_once("['")?;
     Some((field, rest.strip_suffix("']")?))
@@ -194,7 +194,7 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut Er
     }
 }
 
-/// Upstream validates it as a name prefix.
+/// Validates the name of a ConfigMap or Secret as a name prefix, as upstream does.
 fn source_name(name: &str) -> Vec<String> {
     api::names::NameRule::Subdomain.check(name, true)
 }

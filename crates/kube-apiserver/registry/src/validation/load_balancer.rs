@@ -8,7 +8,7 @@ use super::{
     push_invalid, spec, status, text,
 };
 
-/// Upstream's error path is capitalized.
+/// Upstream capitalizes this field name in error paths.
 const RANGES: &str = "LoadBalancerSourceRanges";
 const RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";

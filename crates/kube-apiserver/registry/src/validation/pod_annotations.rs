@@ -76,7 +76,7 @@ pub fn same_profiles(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &m
     }
     let pod_profile = of_pod.and_then(|of| of.app_armor_profile.as_ref());
     let on_windows = spec.os.as_ref().is_some_and(|os| os.name == "windows");
-    // A long profile would be compared again for every container of the same name.
+    // Check each container name once, or duplicate names would repeat the comparison of a long profile name.
     let mut seen = BTreeSet::new();
     for (name, context, path) in security::contexts(spec, path).into_iter().filter(|(name, ..)| seen.insert(*name)) {
         let annotation = |prefix: &str| all.get(&[prefix, name].concat());

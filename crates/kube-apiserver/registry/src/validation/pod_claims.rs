@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus, Resou
 
 use super::{Error, ErrorList, Path, check_name, items, maybe_name, names, shown, text};
 
-/// The most claims of the pod that an error about an unknown claim lists.
+/// An error about an unknown claim lists at most this many of the pod's claims.
 const MAX_NAMED: usize = 100;
 
 pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut ErrorList) {

@@ -74,7 +74,7 @@ fn init_container(new: &Container, old: &Container, path: &Path, errs: &mut Erro
     if with_old_resources(new, old) != with_old_resources(old, old) {
         errs.push(Error::forbidden(path, "only cpu and memory resources for init or sidecar containers are mutable"));
     }
-    // Pods that were made before 1.36 may have such a policy.
+    // Pods that were created before 1.36 may have the resize policy `RestartContainer` on an init container.
     let restarts = new.resize_policy.iter().flatten().any(|policy| policy.restart_policy == "RestartContainer");
     if restarts && text(&new.restart_policy) != "Always" && new != old {
         let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";

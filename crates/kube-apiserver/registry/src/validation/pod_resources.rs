@@ -48,7 +48,7 @@ fn covers_container_limits(spec: &PodSpec, pod_level: &ResourceRequirements, pat
     for (index, container) in spec.containers.iter().enumerate() {
         for (name, limit) in pod_amounts::of_requirements(container.resources.as_ref()).limits.iter() {
             if let Some(max) = max.get(name).filter(|max| limit > *max && is_pod_level(name)) {
-                // Upstream's own path, odd as it is.
+                // This error path is unusual, but it matches upstream's.
                 let at = path.child("containers").index(index).key(name).child("limits");
                 let detail = format!("must be less than or equal to pod limits of {max}");
                 errs.push(Error::invalid(&at, limit.to_string(), &detail));

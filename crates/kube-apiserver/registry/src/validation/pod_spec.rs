@@ -14,7 +14,7 @@ const DNS_POLICIES: [&str; 4] = ["ClusterFirstWithHostNet", "ClusterFirst", "Def
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
-/// The kernel's limit.
+/// The Linux kernel's limit on the length of a hostname.
 const MAX_HOSTNAME_BYTES: usize = 64;
 
 /// The properties of a pod that the validation of its containers needs.

@@ -37,7 +37,6 @@ impl<'a> Handler<'a> {
     }
 }
 
-/// Which of a container's probes it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Liveness,

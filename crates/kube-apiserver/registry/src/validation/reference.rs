@@ -30,7 +30,7 @@ pub(crate) fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// The kind and name of an object, which become parts of its URL.
+/// Validates the kind and name of an object, which become parts of its URL.
 pub(crate) fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) {
     required_name(kind, names::path_segment, &path.child("kind"), errs);
     required_name(name, names::path_segment, &path.child("name"), errs);

@@ -56,7 +56,7 @@ fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
             selector::operator_values(&r.operator, r.values.as_deref().unwrap_or_default(), &path, errs);
             continue;
         }
-        // A newer client may know more operators.
+        // Unknown operators are not errors, because a newer client may send some.
         let mut found = ErrorList::new();
         selector::expression(r, &path, &mut found);
         errs.extend(found.iter().filter(|error| error.path != path.child("operator")).cloned().collect());

@@ -56,7 +56,7 @@ pub(crate) fn spread_constraints(list: &Option<Vec<TopologySpreadConstraint>>, p
     let mut seen = BTreeMap::new();
     for (path, c) in items(list, path) {
         spread_constraint(c, &path, errs);
-        // The error names the earlier of the two.
+        // The error points to the earlier of two duplicate constraints.
         if let Some(path) = seen.insert((&c.topology_key, &c.when_unsatisfiable), path) {
             let pair = format!("{{{}, {}}}", c.topology_key, c.when_unsatisfiable);
             errs.push(Error::duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), pair));

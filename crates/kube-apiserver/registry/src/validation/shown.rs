@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{Error, Path, diff, json};
 use crate::strategy::zero_values;
 
-/// Adding the absent fields makes a value many times longer, so one beyond this is shown as it was sent.
+/// Larger values are shown as they were sent, because adding the unset fields makes a value many times longer.
 const MAX_BYTES: usize = 32 << 10;
 
 static NAMES: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
@@ -38,7 +38,6 @@ pub fn not_supported(path: &Path, value: &impl Show, supported: &[&str]) -> Erro
     Error::shown(Kind::NotSupported, path, &text(value), &format!("supported values: \"{}\"", supported.join("\", \"")))
 }
 
-/// Returns a Forbidden error with a diff of the change.
 pub fn changed<T: Show>(path: &Path, why: &str, new: &T, old: &T) -> Error {
     Error::forbidden(path, &format!("{why}\n{}", diff::unified(&indented(old), &indented(new))))
 }
@@ -54,14 +53,13 @@ fn indented(value: &impl Show) -> String {
     String::from_utf8(out.into_inner()).unwrap_or_default()
 }
 
-/// JSON whose members keep their order.
 enum Shown {
     Plain(Value),
     List(Vec<Shown>),
     Fields(Vec<(String, Shown)>),
 }
 
-/// An object and its type.
+/// A JSON object and its schema.
 type Holder<'a> = (&'a Value, &'a Definition);
 
 impl Shown {
@@ -106,7 +104,7 @@ fn names(of: &Definition) -> Vec<String> {
     }
 }
 
-/// A name may be of a field of the `outer` object: a pod's `hostNetwork` is shown in its security context.
+/// Lists the fields under their Go names. Some come from `outer`: a pod's `hostNetwork` is in its security context.
 fn members(own: Holder<'_>, outer: Option<Holder<'_>>) -> Vec<(String, Shown)> {
     let mut found = Vec::new();
     for entry in names(own.1) {

@@ -6,7 +6,6 @@ use serde_json::Value;
 
 use super::{Error, ErrorList, Path, immutable, json, pod_annotations, pod_spec, selector, shown, spec, text};
 
-/// Validates a pod template.
 pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let metadata = t.metadata.clone().unwrap_or_default();
     selector::labels(&metadata.labels, &path.child("labels"), errs);

@@ -49,7 +49,7 @@ pub fn volumes<'a>(
 
 /// Validates the PVC names of ephemeral volumes, which are made from the names of the pod and the volume.
 pub(crate) fn ephemeral_claim_names(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
-    // A longer name is refused by itself, and would be repeated here for every volume.
+    // A pod name that is too long has its own error, which would otherwise be repeated for every volume.
     if pod.len() > api::names::SUBDOMAIN_MAX {
         return;
     }
@@ -87,7 +87,7 @@ fn source(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(path, "must specify a volume type"));
     }
     for extra in sources.iter().skip(1) {
-        // Upstream misspells this one.
+        // Upstream misspells this field name in the error, so we do too.
         let extra = if *extra == "downwardAPI" { "downwarAPI" } else { extra };
         errs.push(Error::forbidden(&path.child(extra), "may not specify more than 1 volume type"));
     }

@@ -174,7 +174,7 @@ fn iscsi(source: &Value, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// RFC 3720: `iqn.2001-04.com.example:disk`, or a number of 64 or 128 bits.
+/// Accepts the names of RFC 3720: `iqn.2001-04.com.example:disk`, or a number of 64 or 128 bits.
 fn is_iscsi_name(name: &str) -> bool {
     let is_number = |text: &str, length: usize| text.len() == length && text.bytes().all(|b| b.is_ascii_alphanumeric());
     let is_qualified = |text: &str| {

@@ -18,7 +18,7 @@ pub use volume::{claim, superseded};
 
 /// The most warnings about pairs of items, whose number can grow quadratically.
 const MAX_PAIR_WARNINGS: usize = 16;
-/// More warnings than a response can carry.
+/// Port warnings stop at this number, which is already more than a response can carry.
 const MAX_PORT_WARNINGS: usize = 256;
 const OLD_ANNOTATIONS: [(&str, &str); 2] = [
     (
@@ -78,8 +78,8 @@ pub fn template(t: &PodTemplateSpec, path: &Path) -> Vec<String> {
     found
 }
 
-/// Warns about deprecated annotations that no field repeats. In a pod, the AppArmor annotations have already been
-/// copied to the containers.
+/// Warns about deprecated annotations whose replacement field is not set. In a pod, defaulting has already copied the
+/// AppArmor annotations to the containers' fields.
 pub(crate) fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Path, found: &mut Vec<String>) {
     const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
     const APP_ARMOR: &str = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
@@ -100,8 +100,8 @@ pub(crate) fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, pat
             warn_if_set(pod_annotations::CONTAINER_SECCOMP, &c.name, SECCOMP);
         }
         let own = context.and_then(|of| of.app_armor_profile.as_ref());
-        // A copied annotation cannot be told from a field that the client set, so, unlike upstream, a pod can get the
-        // warning although its container's field matches.
+        // A field that was copied from the annotation looks like one that the client set. So, unlike upstream, a pod
+        // can get the warning although the client set a matching field.
         if own.or(pod_profile).is_none() || is_pod && own.is_some() && own != pod_profile {
             warn_if_set(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR);
         }

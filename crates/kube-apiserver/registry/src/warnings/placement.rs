@@ -76,7 +76,7 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     }
 }
 
-/// A preference for a value that no label can have is never met.
+/// Warns about a preferred term with an invalid label value, which no node can match.
 fn preference(term: &NodeSelectorTerm, path: &Path, found: &mut Vec<String>) {
     node_term(term, path, found);
     for (path, requirement) in items(&term.match_expressions, &path.child("matchExpressions")) {

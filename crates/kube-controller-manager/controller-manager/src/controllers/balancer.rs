@@ -41,14 +41,14 @@ pub fn build(setup: &mut Setup) -> Built {
     from_fn(work, 1, move |key, now| {
         let service = services.get(key)?;
         let mut plan = Plan::default();
-        // Listing all Services for each ordinary one would take quadratic time.
+        // Skip Services without a load balancer, because listing all Services for each would take quadratic time.
         if !pool.is_empty() && (balancer::is_managed(&service) || !balancer::ingress(&service).is_empty()) {
             let observed = Observed { service: &service, services: &services.list(), pool: &pool };
             plan = balancer::plan(&observed, &mut reserved.lock());
         } else if pending::is_unclaimed(&service) {
             plan = pending::plan(&service, &services.list(), now);
         }
-        // A second write would conflict with the first, which queues the Service again.
+        // Plan one write at most, because a second would conflict. The first one queues the Service again.
         if plan.ops.is_empty() {
             plan.ops.extend(finalizer::update(&service, &pool).or_else(|| external::reset_count(&service)));
         }

@@ -29,7 +29,7 @@ const RECOUNT_DELAY: Duration = Duration::from_secs(1);
 struct DeviceTaintEvictionController {
     caches: Caches,
     pools: Index<ResourceSlice>,
-    /// By the name of the rule.
+    /// The evictions of each DeviceTaintRule, by its name.
     evictions: Mutex<HashMap<String, Evictions>>,
 }
 

@@ -51,8 +51,8 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work, setup.flags.concurrent_endpoint_syncs, controller)
 }
 
-/// Whether an update changed nothing but annotations. Ignoring those prevents a hot loop with a webhook that adds a
-/// label, which the controller removes, and a timestamp annotation to each write.
+/// Such updates are ignored to prevent a hot loop: a webhook may add a label and a timestamp annotation to each write,
+/// and the controller would keep removing the label.
 pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K) -> bool) -> bool {
     let Change::Updated { old, new } = change else { return false };
     let (before, after) = (old.meta(), new.meta());

@@ -62,13 +62,12 @@ pub struct Setup<'a> {
     pub counted: &'a Arc<ObjectCounts>,
 }
 
-/// A controller ready to run.
 pub struct Built {
     pub work: WorkQueue,
     pub workers: usize,
     pub controller: Arc<dyn Controller>,
-    /// Whether plans read a Secret cache. Other controllers start without those, which one undecryptable Secret keeps
-    /// empty.
+    /// Whether plans read a Secret cache. Other controllers do not wait for those caches, because one undecryptable
+    /// Secret keeps them from syncing.
     pub reads_secrets: bool,
     /// The counter of syncs that are skipped because a cache is stale.
     pub skips: Option<&'static Metric>,

@@ -23,7 +23,7 @@ const BATCH_DELAY: Duration = Duration::from_secs(5);
 struct PodGcController {
     caches: Caches,
     by_node: Index<Pod>,
-    /// Pods that have finished or are being deleted, in one bucket.
+    /// Pods that have finished or are being deleted. All have the same index key.
     finished_or_terminating: Index<Pod>,
     threshold: i32,
     /// Nodes that pods are bound to but that are not in the cache, and since when.

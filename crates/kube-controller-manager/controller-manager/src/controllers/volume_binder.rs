@@ -140,7 +140,7 @@ async fn delete_host_path(client: Client, name: &str) -> anyhow::Result<bool> {
     let Some(path) = host_path::directory_to_delete(&volume, claim.as_ref()).map(PathBuf::from) else {
         return Ok(false);
     };
-    // Any local user can create the parent directory, which is in /tmp.
+    // The parent directory is in /tmp, so any local user could make it a symlink to redirect the deletion.
     anyhow::ensure!(!path.parent().is_some_and(Path::is_symlink), "the parent of {} is a symlink", path.display());
     match tokio::task::spawn_blocking(move || std::fs::remove_dir_all(path)).await? {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),

@@ -36,9 +36,9 @@ const FAILED_COMPUTE_REASON: &str = "FailedComputeMetricsReplicas";
 /// The replica counts in the target's `scale` subresource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scale {
-    /// `spec.replicas`
+    /// The desired number of replicas, from `spec.replicas`.
     pub wanted: i32,
-    /// `status.replicas`
+    /// The actual number of replicas, from `status.replicas`.
     pub current: i32,
 }
 
@@ -68,7 +68,6 @@ pub struct Decision {
     pub replicas: Option<i32>,
 }
 
-/// The reason and message of a failure.
 type Failed = (&'static str, String);
 
 struct Proposal {

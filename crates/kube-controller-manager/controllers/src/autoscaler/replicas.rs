@@ -57,7 +57,7 @@ pub(super) struct CurrentUsage {
 }
 
 impl CurrentUsage {
-    /// `shares` must not be empty.
+    /// `metrics` must not be empty.
     fn of(metrics: &[PodMetric]) -> CurrentUsage {
         let used: i128 = metrics.iter().filter_map(|share| share.value).sum();
         let requested: i128 = metrics.iter().map(|share| share.request).sum();

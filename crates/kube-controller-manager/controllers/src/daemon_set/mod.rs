@@ -217,7 +217,7 @@ impl<'a> DaemonSetSync<'a> {
     fn write_changes(mut self, plan: &mut Plan) {
         let deleted = self.changes.delete.into_values().take(BURST_REPLICAS);
         plan.ops.extend(deleted.map(|pod| pods::delete(pod, self.set).independent()));
-        // Slow start stops at the first failure, so the order is rotated to keep one node from blocking the others.
+        // Batched creation stops at the first failure, so rotate the order to keep one node from blocking the others.
         let turn = (self.now.subsec_millisecond().unsigned_abs() as usize).checked_rem(self.changes.create.len());
         self.changes.create.rotate_left(turn.unwrap_or(0));
         for node in self.changes.create.into_iter().take(BURST_REPLICAS) {

@@ -104,7 +104,7 @@ impl<'a> DaemonSetSync<'a> {
                 _ => unavailable += 1,
             }
         }
-        // A Ready pod serves even before minReadySeconds, so it counts against the limit. It is replaced first.
+        // A Ready pod gets traffic even before minReadySeconds, so it counts against the limit. Such pods go first.
         candidates.sort_by_key(|pod| self.available(pod));
         let budget = usize::try_from(self.max_unavailable() - unavailable).unwrap_or_default();
         unready.into_iter().chain(candidates.into_iter().take(budget)).for_each(|pod| self.changes.delete(pod));

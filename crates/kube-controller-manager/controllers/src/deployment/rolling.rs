@@ -91,7 +91,6 @@ impl Rollout<'_> {
         }
     }
 
-    /// Returns the indexes of the old ReplicaSets that have replicas.
     fn active_old(&self) -> Vec<usize> {
         (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect()
     }

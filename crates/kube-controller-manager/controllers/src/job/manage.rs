@@ -152,7 +152,7 @@ impl JobSync<'_> {
             _ => "recreate_terminating_or_failed",
         };
         let created = JOB_PODS_CREATED.of(1).with("reason", reason);
-        // The pods of a deleted Job disappear uncounted, so a stale Job cache would run finished work again.
+        // Check that the Job still exists. A deleted Job's pods vanish uncounted, so a stale cache would rerun them.
         pods::create(&pod, self.job)
             .guarded(Guard::Alive { target: Target::of(self.job), uid: self.job.uid().to_owned() })
             .with_samples([created.clone().with("status", "succeeded")])

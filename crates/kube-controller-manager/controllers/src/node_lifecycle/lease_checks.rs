@@ -30,7 +30,7 @@ pub struct LeaseChecks {
     last: Option<(Timestamp, Timestamp)>,
     /// No node's deadline is earlier than this.
     extended_to: Timestamp,
-    /// The times of the last extensions, oldest first.
+    /// When the nodes' grace periods were last extended, oldest first.
     extensions: VecDeque<Timestamp>,
     /// The first and last of the renewals that have arrived with gaps of less than a grace period.
     renewals: Option<(Timestamp, Timestamp)>,
@@ -49,8 +49,8 @@ impl LeaseChecks {
         self.renewals = Some(unbroken.map_or((seen, seen), |(first, last)| (first, last.max(seen))));
     }
 
-    /// Returns whether a check is due for a node last `seen` then. The caller must then run it and call
-    /// [`Self::finish`].
+    /// Starts a check if one is due for a node whose last heartbeat was at `seen`. If it returns true, the caller must
+    /// run the check and call [`Self::finish_check`].
     pub fn start(&mut self, seen: Timestamp, grace: Duration, now: Timestamp) -> bool {
         // The absolute value keeps checks going after the clock was set back.
         let is_recent = self.last.is_some_and(|(_, ended)| now.duration_since(ended).unsigned_abs() < MIN_INTERVAL);
@@ -64,10 +64,10 @@ impl LeaseChecks {
         let ended = add(started, took);
         let follows_pause = self.last.is_none_or(|(_, before)| started > add(before, OUTAGE_THRESHOLD));
         (self.is_running, self.last) = (false, Some((started, ended)));
-        // In case the clock was set back.
+        // Limit an earlier extension to one grace period from now, in case the clock was set back.
         self.extended_to = self.extended_to.min(add(ended, grace));
         if took > OUTAGE_THRESHOLD || follows_pause {
-            // The shorter extension after a pause does not delay a node whose checks began on time.
+            // After a pause between checks, extend by less, so that a node whose checks began on time is not delayed.
             let extension = if took > OUTAGE_THRESHOLD { grace } else { grace * 2 / 5 };
             self.extended_to = self.extended_to.max(add(ended, extension));
             self.extensions.push_back(ended);
@@ -77,7 +77,7 @@ impl LeaseChecks {
         }
     }
 
-    /// Returns how soon a node last `seen` then must be synced again.
+    /// Returns the delay until the next sync of a node whose last heartbeat was at `seen`.
     pub fn requeue_after(&self, seen: Timestamp, grace: Duration, now: Timestamp) -> Duration {
         let (distance, halfway) = (|time: Timestamp| time.duration_since(now).unsigned_abs(), add(seen, grace / 2));
         if now < halfway {

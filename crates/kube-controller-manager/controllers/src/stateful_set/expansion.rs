@@ -62,7 +62,7 @@ impl StatefulSetSync<'_> {
         larger.metadata.annotations.get_or_insert_default().insert(APPLIED_SIZE.to_owned(), size.to_string());
         let resources = larger.spec.get_or_insert_default().resources.get_or_insert_default();
         resources.requests.get_or_insert_default().insert("storage".to_owned(), size.into());
-        // In its own sequence, it runs even if a write to a pod fails.
+        // The update has its own sequence of writes, so that it runs even if a write to a pod fails.
         Op { sequence: 1, ..Op::update(&larger) }
             .independent()
             .on_success(normal(&about, "SuccessfulExpand", format!("requested expansion of PVC {name} to {size}")))

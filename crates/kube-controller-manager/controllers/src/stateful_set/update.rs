@@ -27,12 +27,11 @@ impl StatefulSetSync<'_> {
         strategy.and_then(|strategy| strategy.rolling_update.clone()).unwrap_or_default()
     }
 
-    /// The lowest ordinal that gets the new template.
     fn first_updated(&self) -> i32 {
         identity::ordinals(self.spec).start.saturating_add(self.rolling_strategy().partition.unwrap_or_default())
     }
 
-    /// Without `rollingUpdate`, the lowest ordinals are recreated at the current revision, as many as now have it. A
+    /// Without `rollingUpdate`, if N pods have the current revision, the lowest N ordinals are recreated with it. A
     /// parallel set is exempt, because it replaces broken pods out of order and would recreate them unchanged forever.
     fn stays_at_current_revision(&self, ordinal: i32) -> bool {
         let bare = self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_none());

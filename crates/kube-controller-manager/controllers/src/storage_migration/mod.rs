@@ -45,7 +45,6 @@ pub fn resource(migration: &Migration) -> String {
     format!("{}.{}", target.resource, target.group)
 }
 
-/// Returns whether a migration has succeeded or failed.
 pub fn is_finished(migration: &Migration) -> bool {
     true_condition(migration, SUCCEEDED).or(true_condition(migration, FAILED)).is_some()
 }
@@ -90,7 +89,7 @@ pub fn step<'a>(migrations: &'a [Migration], crd: Option<&Value>, now: Timestamp
 
 fn start(migration: &Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
     let (mut plan, mut migration) = (Plan::default(), migration.clone());
-    // A checkpoint that someone else has set may be older than the CRD's storage version.
+    // Leave the CRD alone if another client has set the checkpoint, which may predate the CRD's storage version.
     if let Some(crd) = crd.filter(|_| checkpoint(&migration).is_none()) {
         let status = crd_status(crd, ["True", "MigrationRunning", &running_message(&migration)], now);
         plan.push(patch_crd(crd, &status));

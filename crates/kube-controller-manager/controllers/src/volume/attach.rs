@@ -340,7 +340,7 @@ fn node_patch(node: &Node, wanted: &BTreeMap<&str, &str>, detaching: &BTreeSet<&
     let uids = (!detaching.is_empty()).then(|| Vec::from_iter(detaching.iter().copied()).join(","));
     let metadata = json!({"resourceVersion": node.metadata.resource_version, "annotations": {DETACHING: uids}});
     let patch = json!({"metadata": metadata, "status": {"volumesAttached": list}});
-    // In its own sequence, it also runs after a failed deletion.
+    // The patch has its own sequence of writes, so that it runs even after a failed deletion.
     Some(Op { sequence: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) })
 }
 
@@ -357,7 +357,7 @@ pub fn attachment_on(unique_name: &str, node: &str) -> Option<String> {
 
 /// A volume with its attachments and pods, across all PVs that have its unique name.
 pub struct Observed<'a> {
-    /// Any one of those PVs.
+    /// Any one of the PVs with that unique name.
     pub volume: &'a PersistentVolume,
     pub attachments: &'a [Arc<VolumeAttachment>],
     pub users: &'a [Arc<Pod>],

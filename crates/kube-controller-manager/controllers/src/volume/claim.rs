@@ -96,7 +96,7 @@ fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
 
 /// Binds a PVC that names no PV to one that its first pod can reach, or provisions a new one.
 fn find_or_provision(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool, plan: &mut Plan) {
-    // A controller can recreate a PVC while `volumes move` replaces it. Even if it asks for more, it must not start empty.
+    // A PVC that is recreated during `volumes move` must get the moved PV, not an empty one, even if it asks for more.
     match observed.volumes.iter().find(|volume| moves::reserves(volume, claim)) {
         Some(volume) if is_promised(volume, claim) => return bind(claim, volume, plan),
         Some(_) => return set_phase(claim, "Pending", plan),

@@ -13,10 +13,9 @@ use serde_json::json;
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Plan, Target, reference, warning};
 
-/// The number of nodes that an Event names.
 const MAX_NAMED: usize = 3;
 
-/// Whether the PVC waits for a new limited volume, so that [`refuse`] applies.
+/// Whether the PVC waits for a new size-limited local volume, so that [`reject_if_no_space`] applies.
 pub fn is_waiting(claim: &PersistentVolumeClaim, class: &StorageClass) -> bool {
     class.provisioner == limited::PROVISIONER && volume_name(claim).is_empty() && !claim.deleting()
 }
@@ -54,7 +53,7 @@ pub fn refuse(
     let message = format!("cannot provision a limited volume of {}: {}", format_bytes(wanted), refusals.join("; "));
     plan.events.push(warning(&reference(claim), "ProvisioningFailed", message));
     if selected.is_some() {
-        // This makes the scheduler choose again.
+        // Removing the selected-node annotation makes the scheduler choose another node.
         let mut free = claim.clone();
         free.metadata.annotations.get_or_insert_default().remove(SELECTED_NODE);
         plan.push(Op::update(&free));

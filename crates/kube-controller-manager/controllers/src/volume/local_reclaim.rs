@@ -30,7 +30,7 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, no
     let claim_uid = claim_ref(volume).and_then(|of| of.uid.as_deref()).filter(|uid| !uid.is_empty());
     let has_lost_claim = claim_uid.is_some() && claim.map(Meta::uid) != claim_uid;
     if has_lost_claim && is_restored(volume) {
-        // The restored PVC has a new UID too, and may not exist yet.
+        // Clear the UID in `claimRef`, because the restored PVC has a new UID and may not exist yet.
         let mut reserved = mark_created(volume.clone());
         reserved.spec.get_or_insert_default().claim_ref.get_or_insert_default().uid = None;
         return Op::update(&reserved).into();

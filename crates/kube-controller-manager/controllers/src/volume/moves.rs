@@ -21,9 +21,9 @@ use crate::pods;
 const RECHECK: Duration = Duration::from_secs(1);
 
 pub struct Observed<'a> {
-    /// The PVC of the name in the source's `claimRef`.
+    /// The PVC that the source PV's `claimRef` names.
     pub claim: Option<&'a PersistentVolumeClaim>,
-    /// The source's node.
+    /// The node that holds the source PV's data.
     pub node: Option<&'a Node>,
     /// Looks up a PV by name.
     pub volume: &'a dyn Fn(&str) -> Option<Arc<PersistentVolume>>,
@@ -39,7 +39,7 @@ pub fn plan(source: &PersistentVolume, observed: &Observed, now: Timestamp) -> O
         source.annotation(DEADLINE)?;
         return Some(Op::update(&with_annotation(source, DEADLINE, None)).into());
     };
-    // A deadline far ahead comes from a leader whose clock was wrong.
+    // Replace a deadline that is too far ahead, which comes from a leader whose clock was wrong.
     let (renewed, limit) = (now.checked_add(TAKEOVER_AFTER).ok()?, now.checked_add(TAKEOVER_AFTER * 2).ok()?);
     match source.annotation(DEADLINE).and_then(|text| text.parse::<Timestamp>().ok()).filter(|it| *it <= limit) {
         None => plan.push(Op::update(&with_annotation(source, DEADLINE, Some(renewed.to_string())))),
@@ -106,7 +106,7 @@ fn continue_switch(source: &PersistentVolume, state: &Move, observed: &Observed,
             accepted.metadata.annotations.get_or_insert_default().insert(ACCEPTED.to_owned(), state.target.clone());
             accepted.metadata.managed_fields = wanted.metadata.managed_fields;
             plan.push(Op::update(&accepted));
-            // These were bound to the old node just as the pause began, and could not start.
+            // Delete pods that were bound to the old node just as the move began, because they can never start there.
             let is_misplaced =
                 |pod: &&Arc<Pod>| pods::is_active(pod) && !["", &*state.node].contains(&pods::node_name(pod));
             plan.ops.extend((observed.users)().iter().filter(is_misplaced).map(|pod| Op::delete(&**pod)));

@@ -23,7 +23,7 @@ const MAX_AFFINITIES: usize = 262_144;
 /// balancers. At equal priority, the chain that was registered last would win.
 const DNAT_PRIORITY: i32 = -101;
 
-/// Chain, type, hook, priority.
+/// The name, type, hook and priority of each base chain.
 const HOOKS: [(&str, &str, &str, i32); 5] = [
     ("nat-prerouting", "nat", "prerouting", DNAT_PRIORITY),
     ("nat-output", "nat", "output", DNAT_PRIORITY),

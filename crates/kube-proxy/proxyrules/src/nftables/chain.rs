@@ -14,7 +14,7 @@ pub(super) const AFFINITY: &str = "affinity";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ClientKind {
-    /// Pods and the node itself. Their map is looked up first.
+    /// Traffic from pods and from the node itself. Its verdict map is looked up first.
     Internal,
     Any,
 }

@@ -45,12 +45,12 @@ impl Core {
             self.restore_nomination(&pod);
         }
         let was_nominated = self.queue.get(&pod.uid).map(|old| !old.nominated_node.is_empty());
-        // A lost nomination requeues pods only now that the status shows it. Any earlier, the pod itself would be
-        // retried, and the pending write that clears its old nomination would erase its new one.
+        // Requeue pods only once the status shows that this pod lost its nomination. If it were retried earlier, the
+        // pending write that clears its old nomination would erase its new one.
         if was_nominated == Some(true) && pod.nominated_node.is_empty() {
             self.requeue(Event::AssignedPodDeleted(&pod), now);
         }
-        // Extenders may read annotations, and have no queueing hints.
+        // Retry the pod if its annotations changed, because extenders may read them and have no queueing hints.
         if self.queue.get(&pod.uid).is_some_and(|old| old.annotations != pod.annotations)
             && extender::any_interested(&self.extenders, &pod)
         {
@@ -217,7 +217,7 @@ impl Core {
         // Most events are about assigned pods, and matter only to pod affinity and topology spread. They skip the scan
         // unless one of those plugins has rejected a pod.
         if !event.only_affects_pod_counting_plugins() || self.queue.has_pods_waiting_for_pods() {
-            // Hints are timed for the first pod only.
+            // The latency of queueing hints is measured for the first pod only.
             let mut timed = Some(&self.metrics);
             let is_victim = event.deleted_pod().is_some_and(|deleted| deleted.preempted);
             let places = self.queue.retry_matching(now, |pod, plugins, victims| {

@@ -1,11 +1,11 @@
 //! Nominated nodes, and the daemon's part of preemption.
 //!
 //! 1. When no node fits, [`scheduling::plugins::default_preemption`] **chooses the victims** on each candidate node
-//!    (`select_victims`) and picks the best node (`best`).
+//!    (`select_victims`) and picks the best node (`best_candidate`).
 //! 2. If an extender has a `preemptVerb`, it may drop candidates or change their victims.
 //!    [`Core::handle_preempt_response`] then picks the best remaining node.
 //! 3. [`Core::nominate`] nominates the preemptor, so that pods of equal or lower priority leave room for it.
-//! 4. `Writer::report` deletes the victims and sets `status.nominatedNodeName`.
+//! 4. `Writer::report_failure` deletes the victims and sets `status.nominatedNodeName`.
 //! 5. [`Core::requeue`] retries the preemptor when its last victim is gone. The nominated node is filtered first.
 //!
 //! For a pod group, [`crate::pod_groups::simulation`] runs steps 1 and 2 for each member that needs them. Victims are

@@ -16,7 +16,7 @@ use crate::extender::nodes::{FilterRequest, FilterResponse};
 use crate::extender::victims::{PreemptRequest, Victims, select_candidate};
 use crate::queue::Popped;
 
-/// The rounds allowed beyond one per member. They are needed only while the cluster keeps changing.
+/// A group gets one round of extender calls per member, plus this many in case the cluster keeps changing.
 const SPARE_ROUNDS: usize = 8;
 
 /// The extender requests of a pod group's scheduling cycle, and the responses of its earlier rounds.

@@ -60,7 +60,7 @@ pub(crate) struct PodClaims<'a> {
     pub budget: CostBudget,
     /// The first allocation error on any node.
     pub error: OnceLock<String>,
-    /// One for each of `wanted`.
+    /// The unallocated ResourceClaims, in the same order as `wanted`.
     unallocated: Vec<&'a Claim>,
 }
 
@@ -109,7 +109,7 @@ impl<'a> PodClaims<'a> {
         self.pod.device_claims.is_empty() && self.extended.is_none()
     }
 
-    /// Calls `look` with these claims plus the one for extended resources that the pod would need on the node.
+    /// Calls `check` with these claims plus the one for extended resources that the pod would need on the node.
     pub(crate) fn for_node<T>(&self, node: &NodeInfo, check: impl FnOnce(&PodClaims<'_>) -> T) -> Result<T, String> {
         let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
             return Ok(check(self));

@@ -17,7 +17,7 @@ pub struct Attempt<'a> {
     pub diagnosis: Diagnosis,
     /// The filters that `preFilter` returned, with the names of their plugins.
     pub(crate) filters: Vec<(&'static str, Box<dyn Filter + 'a>)>,
-    /// How many of the leading filters are [local](Filter::is_local). Only their results can be cached.
+    /// How many of the leading filters are [local](Filter::is_node_local). Only their results can be cached.
     pub(crate) local: usize,
     /// Cached results for equivalent pods.
     pub(crate) class: Option<&'a mut LocalResults>,
@@ -50,7 +50,8 @@ impl<'a> Attempt<'a> {
         run_filters(&self.filters, node)
     }
 
-    /// Like [`Attempt::fits`] for the snapshot's node at index `at`, but uses the cache and records a rejection.
+    /// Like [`SchedulingAttempt::fits`] for the snapshot's node at index `at`, but uses the cache and records a
+    /// rejection.
     #[inline]
     pub(crate) fn filter_node(&mut self, at: usize) -> bool {
         let snapshot = self.cycle.snapshot;
@@ -72,7 +73,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Rejects the leading nodes of `places` that have the same cached rejection, and returns their number. In a full
+    /// Rejects the leading nodes of `indexes` that have the same cached rejection, and returns their number. In a full
     /// cluster this skips thousands of nodes.
     #[inline]
     pub(crate) fn skip_rejected(&mut self, indexes: &[u32]) -> usize {
@@ -144,7 +145,7 @@ impl<'a> Attempt<'a> {
         node.add_pod(pod);
     }
 
-    /// The inverse of [`Attempt::add_pod`].
+    /// The inverse of [`SchedulingAttempt::add_pod`].
     pub fn remove_pod(&mut self, pod: &PodInfo, node: &mut NodeInfo) {
         self.filters.iter_mut().for_each(|(_, filter)| filter.remove_pod(pod, node));
         node.remove_pod(&pod.uid);

@@ -3,7 +3,7 @@
 //! 1. `ineligibility_reason` checks that the pod may preempt (upstream's `PodEligibleToPreemptOthers`).
 //! 2. `dry_run` visits the nodes where eviction can help, until it has enough candidates (`DryRunPreemption`).
 //! 3. `select_victims` chooses the victims on each of them (`SelectVictimsOnNode`).
-//! 4. [`best`] picks the candidate with the lowest cost (`pickOneNodeForPreemption`).
+//! 4. [`best_candidate`] picks the candidate with the lowest cost (`pickOneNodeForPreemption`).
 //!
 //! Nothing is evicted here. The daemon nominates the node and deletes the victims: see `core/preemption.rs` in the
 //! `scheduler` crate.
@@ -141,8 +141,8 @@ fn resolvable_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
 
 /// Chooses the victims on one node.
 ///
-/// Removes every pod of lower priority from a copy of the node. If the preemptor then fits, [`reprieve`] adds back as
-/// many as possible, and the rest are the victims. The filters' state is restored before returning.
+/// Removes every pod of lower priority from a copy of the node. If the preemptor then fits, [`reprieve_victims`] adds
+/// back as many as possible, and the rest are the victims. The filters' state is restored before returning.
 fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Candidate, Rejection> {
     let priority = attempt.cycle.pod.priority;
     let mut potential: Vec<Arc<PodInfo>> = node.pods.iter().filter(|p| p.priority < priority).cloned().collect();

@@ -99,7 +99,7 @@ pub(super) fn validate_shape(field: &str, shape: &[ShapePoint]) -> Result<(), Ar
 struct FitFilter<'a> {
     pod: &'a PodInfo,
     args: &'a Args,
-    /// The pod's extended resources that a DeviceClass provides on nodes that have none allocatable.
+    /// The pod's extended resources that a DeviceClass can provide if a node does not list them as allocatable.
     dra_resources: Vec<&'a str>,
 }
 

@@ -256,8 +256,8 @@ fn add_pvc<'a>(
     } else if selected.is_some() && provisioning_class.is_some() {
         free_pvs.clear();
     }
-    // In a pod group, no member can be scheduled early to provision a shared volume. So the members may use other nodes
-    // than the selected one, and the volume is assumed to be reachable from them.
+    // A pod group cannot schedule one member early to provision a shared volume. Its members may therefore run on nodes
+    // other than the PVC's selected node, and the volume is assumed to be reachable from those.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = pod.group.is_some() && !is_built_in(&class.provisioner) && modes.any(|mode| mode.ends_with("Many"));
     let room = capacity_nodes(storage, class, claim);

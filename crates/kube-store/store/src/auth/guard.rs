@@ -43,7 +43,6 @@ impl<'a> PermissionChecker<'a> {
         Ok((!user.is_root()).then_some(&user.permissions))
     }
 
-    /// Requires any authenticated user.
     pub fn authenticated(&self) -> Result<(), Error> {
         self.caller().map(|_| ())
     }

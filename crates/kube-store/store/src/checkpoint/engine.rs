@@ -19,15 +19,14 @@ use super::file::Storage;
 
 /// The size of redb's page cache. At most half of it holds dirty pages.
 const CACHE_BYTES: usize = 4 << 20;
-/// The size of the entries in one transaction. With redb's overhead, it stays well below the cache's room for dirty
-/// pages.
+/// The size of the entries in one transaction. Even with redb's overhead, its dirty pages easily fit in the cache.
 pub const STEP_BYTES: usize = 512 << 10;
 
 /// The commit duration of every redb transaction in this process, including any sync, with etcd's buckets.
 pub static COMMIT_SECONDS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(exponential_buckets(0.001, 2.0, 14)));
 
 pub struct Engine {
-    /// Empty after [`Engine::suspend`], until the next use.
+    /// The open database. It is empty from [`RedbEngine::close_until_used`] until the next use.
     open: OnceCell<Open>,
     /// The file and its directory. Absent with the simulated disks of tests.
     file: Option<(File, PathBuf)>,
@@ -102,7 +101,7 @@ impl Engine {
         self.open.take().inspect(|open| open.is_frozen.store(true, Ordering::Relaxed)).is_some()
     }
 
-    /// Runs a non-durable transaction, which [`Engine::finish`] later makes durable.
+    /// Runs a non-durable transaction, which [`RedbEngine::write_durable`] later makes durable.
     pub fn step<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         self.write(Durability::None, body)
     }

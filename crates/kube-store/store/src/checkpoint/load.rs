@@ -32,7 +32,7 @@ pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
         let (batches, read) = sync_channel(MAX_QUEUED_BATCHES);
         let reader = scope.spawn(|| read_all(&records, batches));
         let state = State::restore(head, read.into_iter().flatten());
-        // After a read error, the state is incomplete.
+        // Check for a read error first, because the state is incomplete after one.
         let bytes = reader.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked))?;
         Ok(Some((state?, bytes)))
     })

@@ -16,7 +16,7 @@ use mvcc::{KeyValue, Revision};
 use prost::bytes::Bytes;
 use prost::encoding::{WireType, bytes, decode_key, decode_varint, int64};
 
-/// An eighth of a page, less redb's overhead per entry.
+/// The size of one piece of a record: an eighth of a page, minus redb's overhead per entry.
 pub const PIECE_BYTES: usize = 489;
 
 /// The main revision, the sub revision and the number of the piece. Keys sort in revision order.

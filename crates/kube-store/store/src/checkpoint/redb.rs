@@ -36,7 +36,7 @@ use crate::state::State;
 const REMOVED_PER_STEP: usize = 200;
 /// Revisions that are at most this far apart are removed in one range scan.
 const MAX_GAP: i64 = 16;
-/// A file is rewritten when it exceeds this percentage of the space that its entries need, plus [`KEPT_SPACE_BYTES`].
+/// A file is rewritten when it exceeds this percentage of the space its entries need, plus [`ALLOWED_UNUSED_BYTES`].
 pub const MAX_SPACE_PERCENT: u64 = 150;
 const KEPT_SPACE_BYTES: u64 = 16 << 20;
 /// redb's overhead per entry: the key and the value's end offset.
@@ -177,7 +177,7 @@ impl Checkpoint {
         self.engine.suspend()
     }
 
-    /// Counts allocated blocks, because the file is sparse beyond the pages that were ever used.
+    /// Returns the size of the file's allocated blocks, because the file is sparse beyond its used pages.
     pub fn size_on_disk(&self) -> u64 {
         fs::metadata(&self.path).map_or(0, |file| file.blocks() * 512)
     }
@@ -202,7 +202,7 @@ fn append(engine: &mut Engine, written: &[(Revision, Record)]) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Splits records into chunks of about [`STEP_BYTES`].
+/// Splits records into chunks of about [`TRANSACTION_BYTES`].
 fn split_into_steps(written: &[(Revision, Record)]) -> impl Iterator<Item = &[(Revision, Record)]> {
     let mut bytes = 0;
     written.chunk_by(move |(_, kv), _| {
@@ -293,7 +293,7 @@ fn copy(from: &Database, to: &mut Engine) -> Result<()> {
     })
 }
 
-/// Copies about [`STEP_BYTES`] of entries.
+/// Copies about [`TRANSACTION_BYTES`] of entries.
 fn copy_step(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTransaction) -> Result<()> {
     let mut records = to.open_table(RECORDS)?;
     let mut end = records.upper_bound_mut(Bound::<Key>::Unbounded)?;

@@ -16,11 +16,11 @@ use super::redb::{HEAD, META, RECORDS, entry_bytes};
 use crate::pb::kvraft;
 use crate::state::State;
 
-/// The B-tree leaves that a worker reads at a time. It is small in tests, so that records span parts.
+/// The number of B-tree leaves that a worker reads at a time. It is small in tests, so that records cross batches.
 const PART_LEAVES: usize = if cfg!(test) { 5 } else { 512 };
 /// How many finished parts each worker may queue for the indexing thread.
 const PARTS_AHEAD: usize = 8;
-/// Further workers would be idle, because indexing is the bottleneck.
+/// More worker threads than this would be idle, because the single indexing thread is the bottleneck.
 const MAX_WORKERS: usize = 6;
 
 /// The records whose first piece is in a range of leaves.

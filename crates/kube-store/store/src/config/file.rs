@@ -22,7 +22,7 @@ pub fn read(path: &Path) -> Result<Settings> {
     let mut settings: Settings = daemon::config::yaml(&without_unset_keys(&text))?;
     if let Some(tls) = settings.client_transport_security.take() {
         let tls = tls.check(CLIENTS)?;
-        // Ignoring it would leave the operator believing that it restricts clients.
+        // Silently ignoring `allowed-cn` would leave the operator believing that it restricts clients.
         ensure!(tls.allowed_cn.is_none(), "{CLIENTS}: allowed-cn is only supported in peer-transport-security");
         settings.cert_file = tls.cert_file;
         settings.key_file = tls.key_file;

@@ -15,9 +15,9 @@ pub(crate) struct FileTls {
     pub key_file: Option<PathBuf>,
     pub trusted_ca_file: Option<PathBuf>,
     pub client_cert_auth: Option<bool>,
-    /// etcd's self-signed certificates, which are not supported.
+    /// etcd's option to generate self-signed certificates, which is not supported.
     auto_tls: Option<bool>,
-    /// Valid only for peers.
+    /// The common name that certificates must have. Only `peer-transport-security` supports it.
     pub allowed_cn: Option<String>,
     pub skip_client_san_verification: Option<bool>,
 }

@@ -74,7 +74,7 @@ impl Method {
     }
 
     fn with_code(self, code: Code) -> HandledLabels {
-        // As grpc-go spells them.
+        // The label uses grpc-go's names of the status codes.
         let grpc_code = match code {
             Code::Ok => "OK".to_owned(),
             Code::Cancelled => "Canceled".to_owned(),

@@ -92,7 +92,7 @@ impl Identity {
     fn check_incarnations(&self, from: u64, metadata: &MetadataMap) -> Result<(), Status> {
         let (own, expected) = (self.incarnations.own(), number(metadata, INCARNATION_TO));
         if expected.is_some() && expected != own {
-            // The receiver lost its data, not the sender. The code differs so that the sender does not stop.
+            // This member lost its data, not the sender. A different error code keeps the sender from stopping.
             return Err(Status::failed_precondition(DATA_DIR_REPLACED));
         }
         let Some(theirs) = number(metadata, INCARNATION_FROM) else { return Ok(()) };
@@ -121,7 +121,6 @@ fn number(metadata: &MetadataMap, key: &str) -> Option<u64> {
     u64::from_str_radix(metadata.get(key)?.to_str().ok()?, 16).ok()
 }
 
-/// Rate-limits the warning about clock skew.
 fn may_warn() -> bool {
     static LAST_WARNING_MS: AtomicU64 = AtomicU64::new(0);
     let (now, last_warning) = (clock_ms(), LAST_WARNING_MS.load(Ordering::Relaxed));

@@ -31,7 +31,7 @@ const MAX_QUEUED: usize = 4_096;
 const MAX_UNSENT: usize = 4;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The interval of probes, as in etcd.
+/// The interval at which the peer's round-trip time is probed, as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection failure is logged once per this many attempts.
 const LOG_EVERY: u32 = 100;
@@ -181,8 +181,8 @@ impl LinkTask {
     }
 }
 
-/// Returns whether the peer answers on the connection of the message stream, which itself has no replies. It then
-/// waits, so that a refusal of the stream is seen first.
+/// Returns whether the peer answers a request on the connection of the message stream, which itself has no replies. It
+/// waits before returning, so that the caller first sees any rejection of that stream.
 ///
 /// The first request may have to connect, so a second one measures the round trip.
 async fn probe(mut peer: PeerClient, round_trip_seconds: Histogram) -> bool {

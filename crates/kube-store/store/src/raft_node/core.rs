@@ -1,8 +1,8 @@
 //! The Raft member as a state machine: inputs in, effects out. It does no I/O. [`node`](super::node) executes its
 //! effects on threads, and the simulation executes them deterministically.
 //!
-//! The caller repeats: [`Core::take`] some inputs, [`Core::drive`], execute [`Core::effects`]. This file routes
-//! inputs to the components and into Raft; [`ready`](super::ready) handles what comes out of Raft.
+//! The caller repeats [`Core::handle_input`] and [`Core::process_inputs`], and executes [`Core::effects`]. This file
+//! routes inputs to the components and into Raft; [`ready`](super::ready) handles what comes out of Raft.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub struct Core {
     pub config: Config,
     pub(super) node: RawNode<LogView>,
     pub(super) shared: Arc<SharedState>,
-    /// The I/O to execute. The caller takes it after [`Core::drive`].
+    /// The I/O to execute. The caller takes it after [`Core::process_inputs`].
     pub effects: Effects,
     pub(super) clock: Clock,
     phase: Phase,
@@ -100,7 +100,7 @@ impl Core {
         })
     }
 
-    /// A sole member campaigns at once instead of waiting for an election timeout.
+    /// A sole member starts an election at once instead of waiting for an election timeout.
     pub fn begin(&mut self) -> Result<()> {
         if is_sole_member(&self.node.raft) {
             self.node.campaign()?;
@@ -162,7 +162,7 @@ impl Core {
     }
 
     pub fn tick(&mut self) {
-        // A tick could start a campaign.
+        // Raft gets no ticks while a snapshot is being installed, because a tick could start an election.
         if !self.snapshots.is_unreported() {
             self.node.tick();
         }
@@ -207,7 +207,7 @@ impl Core {
         Ok(false)
     }
 
-    /// Whether the caller must call [`Core::drive`] again as soon as the queued messages are sent.
+    /// Whether the caller must call [`Core::process_inputs`] again as soon as the queued messages are sent.
     pub fn has_deferred(&self) -> bool {
         !self.deferred.is_empty()
     }
@@ -237,7 +237,8 @@ impl Core {
     fn step(&mut self, message: Message) -> Result<()> {
         let blocked = Blocked {
             campaigns: self.snapshots.is_unreported(),
-            // A restarted member has forgotten the leader, which may still rely on its confirmation to renew leases.
+            // A member that just restarted refuses to vote. It has forgotten the leader, which may still be renewing
+            // leases on the assumption that no other leader can be elected yet.
             votes: self.clock.has_just_started(),
             appends: self.snapshots.blocks_appends()
                 || self.checkpoints.is_behind()

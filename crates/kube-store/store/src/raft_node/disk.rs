@@ -8,7 +8,8 @@ use super::clock::Clock;
 /// The WAL is stalled after this many election timeouts without a completed write. If the leader blocked on its disk,
 /// as etcd's does, the followers would have replaced it by then.
 const STALLED_ELECTIONS: u64 = 2;
-/// How many election timeouts checkpoints may be behind. This is longer, because the other members may be just as slow.
+/// For how many election timeouts checkpoints may lag behind writes before the leader steps down. This is longer than
+/// for the WAL, because the other members may be just as slow.
 const BEHIND_ELECTIONS: u64 = 10;
 
 #[derive(Default)]
@@ -53,7 +54,7 @@ impl DiskMonitor {
             || self.is_stalled(now, clock.election_timeouts(STALLED_ELECTIONS))
     }
 
-    /// Records that a leadership transfer was started because of [`DiskMonitor::check`].
+    /// Records that a leadership transfer was started because of [`DiskMonitor::check_too_slow`].
     pub fn on_leadership_transfer(&mut self, now: u64) {
         self.checkpoints_ok_at = now;
         tracing::warn!("transferring Raft leadership because this member's disk is stalled or too slow");

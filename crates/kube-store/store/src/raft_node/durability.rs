@@ -64,7 +64,6 @@ impl Durability {
         self.vote_changed < number && self.vote_changed <= self.last_durable()
     }
 
-    /// Keeps messages until their `Ready` is durable.
     pub fn hold(&mut self, number: u64, messages: Vec<Message>) {
         if !messages.is_empty() {
             self.held.push_back((number, messages));

@@ -48,8 +48,8 @@ pub struct CapturedState {
 
 /// A notification for waiting requests and watchers.
 pub enum Delivery {
-    /// Commands were applied. Affected watches are marked before the responses are sent, so that a client with a
-    /// response can rely on its watches having the event pending. The watches are woken last, because Tokio first runs
+    /// Commands were applied. Their watch events are recorded as unread before the responses are sent, so a client that
+    /// has its response can rely on the event being pending. The watch streams are woken last, because Tokio first runs
     /// the task that was woken last, and an event takes longer to deliver than a response.
     Applied {
         transactions: Vec<Transaction>,

@@ -31,12 +31,11 @@ pub fn id_context(id: u64) -> Vec<u8> {
     id.to_le_bytes().to_vec()
 }
 
-/// The inverse of [`id_context`]. Entries that no client waits for have no ID.
+/// Returns `None` for an entry that no client waits for, because it has no ID.
 pub fn context_id(context: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(context.try_into().ok()?))
 }
 
-/// Whether the entry changes the cluster membership.
 pub fn is_conf_change(entry: &Entry) -> bool {
     entry.entry_type() != EntryType::EntryNormal
 }

@@ -33,7 +33,8 @@ pub struct Proposal {
 pub struct Handle {
     inputs: UnboundedSender<Input>,
     permits: Arc<Semaphore>,
-    /// Whether the Raft thread of a sole member is writing the log itself. Its state is current then.
+    /// Whether the Raft thread of a sole member is blocked on syncing the WAL. The state then includes every
+    /// acknowledged write, so reads need not wait for that thread.
     pub(super) syncing: Arc<RwLock<bool>>,
     /// How long a request may take.
     pub request_timeout: Duration,
@@ -68,7 +69,7 @@ impl Handle {
     pub async fn read_index(&self) -> Result<(), RequestError> {
         let (ready, is_ready) = oneshot::channel();
         {
-            // Sent under the lock, so the Raft thread sees the read before it decides to sync.
+            // The read is sent under the lock, so that the Raft thread sees it before deciding to block on a WAL sync.
             let syncing = self.syncing.read();
             if *syncing {
                 return Ok(());

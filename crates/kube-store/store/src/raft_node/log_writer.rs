@@ -15,9 +15,9 @@ use super::effects::Write;
 use super::input::Input;
 use crate::metrics::Metrics;
 
-/// No more queued writes are added to a batch of this size.
+/// A batch stops taking queued writes once it reaches this size.
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// A slower sync is logged.
+/// A WAL sync that takes longer than this is logged.
 const SLOW_SYNC_MS: u128 = 1_000;
 /// While a sync takes longer than this, the disk counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -93,7 +93,8 @@ pub fn start(
     Ok((handle, raft.begin(node, inputs_tx, others)))
 }
 
-/// Runs until the Raft thread exits. The queue needs no limit, because requests in flight are limited and wait for it.
+/// Notifies clients until the Raft thread exits. The queue needs no limit, because the number of requests in flight is
+/// limited and each waits for its notification.
 async fn deliver(mut deliveries: UnboundedReceiver<Delivery>, shared: Arc<SharedState>) {
     while let Some(delivery) = deliveries.recv().await {
         delivery.deliver(&shared.hub);
@@ -143,7 +144,7 @@ impl Node {
                 return Ok(());
             }
             if self.core.has_deferred() {
-                // The links run on this thread.
+                // The peer connections run on this thread, so sleeping lets them send their queued messages.
                 tokio::time::sleep(SEND_DELAY).await;
                 continue;
             }
@@ -216,8 +217,8 @@ impl Node {
         Ok(())
     }
 
-    /// Passes deliveries on, after yielding so that the links write first. The thread that is woken here may take this
-    /// thread's CPU, and the followers' watchers would then wait until all of the leader's are served.
+    /// Queues client notifications, after yielding so that peer messages leave first. The thread that is woken here may
+    /// take this thread's CPU, and the followers' watchers would then wait until all of the leader's are served.
     async fn queue_deliveries(&mut self, deliveries: Vec<Delivery>, has_appends: bool) {
         if has_appends && !deliveries.is_empty() {
             tokio::task::yield_now().await;

@@ -19,7 +19,6 @@ pub struct Auth(pub Context);
 type Header = Option<pb::ResponseHeader>;
 
 impl Auth {
-    /// Proposes an auth change and waits for it to be applied.
     async fn change<T>(&self, r: Request<T>, change: impl FnOnce(T) -> Change) -> Result<Header, Status> {
         let (principal, r) = self.0.authenticate(r).await?;
         let change = kvraft::AuthChange { change: Some(change(r)) };

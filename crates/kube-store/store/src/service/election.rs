@@ -16,7 +16,6 @@ use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::v3electionpb as pb;
 
 const SERVICE: &str = "v3electionpb.Election";
-/// The most proclamations that are buffered for an observer.
 const MAX_UNSENT: usize = 16;
 
 pub struct Election(pub Context);

@@ -203,7 +203,6 @@ fn serializable(r: &pb::TxnRequest) -> bool {
     local && ops(r).next().is_some()
 }
 
-/// Returns whether the transaction reads key ranges, and not only single keys.
 fn scans(r: &pb::TxnRequest) -> bool {
     r.compare.iter().any(|compare| !compare.range_end.is_empty())
         || ops(r).any(|op| match op {

@@ -21,7 +21,7 @@ use crate::state::Outcome;
 const SERVICE: &str = "etcdserverpb.Lease";
 /// The TTL that etcd reports for a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
-/// The timeout of a request that is forwarded to the leader. A slower one may have lost its leadership.
+/// The timeout of a request that is forwarded to the leader. A leader that takes longer may have been replaced.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -30,7 +30,7 @@ pub struct Lease(pub Context);
 /// The minimum TTL is 1.5 election timeouts, so that a lease can be renewed in time after an election.
 fn min_ttl_seconds(election_timeout: Duration) -> i64 {
     let seconds = (election_timeout * 3 / 2).as_secs_f64().ceil();
-    // The cast saturates.
+    // A float-to-integer cast saturates, so this cannot overflow.
     seconds as i64
 }
 

@@ -47,7 +47,7 @@ struct PeerRoutes(PeerServer<PeerService>);
 
 impl Routes for PeerRoutes {
     fn route(&self, request: http::Request<hyper::body::Incoming>) -> Reply {
-        // Requests for other services get UNIMPLEMENTED, which is the right code too.
+        // The generated server answers requests for any other service with UNIMPLEMENTED, so no routing is needed.
         self.0.clone().call(request)
     }
 

@@ -25,7 +25,6 @@ use crate::watch_hub;
 /// The TTL of the lease that is granted for a request without one.
 const SESSION_TTL_SECONDS: i64 = 60;
 const LEAVE_RETRY: Duration = Duration::from_millis(500);
-/// The limits of one read of the event history.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 100, bytes: 1 << 20 };
 /// The ID of the only watch on an internal stream.
 const WATCH: i64 = 0;
@@ -249,7 +248,7 @@ impl InternalWatch {
             () = self.stream.marked() => {}
             () = self.context.drain.cancelled() => return Err(RequestError::Stopped),
         }
-        // No event precedes the mark, so skip to it. Earlier revisions may be compacted.
+        // Skip to the first unread revision. There are no events before it, and earlier revisions may be compacted.
         let marked = self.stream.take_marked().remove(&WATCH).unwrap_or(self.next);
         let from = self.next.max(marked);
         let batch = self.context.shared.state.read().kv.history().read(from..i64::MAX, &self.filter, LIMITS, true)?;

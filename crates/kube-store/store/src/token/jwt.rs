@@ -86,7 +86,7 @@ impl Jwt {
         let (sign, verify) = keys(algorithm, read("priv-key")?, read("pub-key")?)?;
         let mut validation = Validation::new(algorithm);
         validation.validate_aud = false;
-        // The time claims are checked in [`Jwt::caller`], because the library treats a claim of the wrong type as
+        // The time claims are checked in [`Jwt::verify_token`], because the library treats a claim of the wrong type as
         // absent.
         validation.validate_exp = false;
         validation.required_spec_claims.clear();

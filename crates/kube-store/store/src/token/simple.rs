@@ -26,7 +26,6 @@ impl Simple {
         Simple { ttl, assigned: Mutex::new(HashMap::new()) }
     }
 
-    /// Generates the random part of a new token.
     pub fn random_part() -> String {
         let mut rng = rand::rng();
         (0..LETTERS).map(|_| char::from(rng.sample(rand::distr::Alphabetic))).collect()

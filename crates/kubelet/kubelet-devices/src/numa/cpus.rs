@@ -23,7 +23,7 @@ impl Layout {
         self.nodes.get(&cpu).copied().unwrap_or(0)
     }
 
-    /// Requests must be a multiple of this number.
+    /// Returns the number of CPUs of which every request must be a multiple.
     pub fn granularity(&self) -> usize {
         let cores = BTreeSet::from_iter(self.cores.values()).len();
         if self.options.full_cores && cores > 0 { self.cores.len() / cores } else { 1 }

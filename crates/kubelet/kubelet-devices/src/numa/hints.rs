@@ -18,7 +18,7 @@ pub struct Hints {
 }
 
 impl Hints {
-    /// Tests every non-empty subset of `all`.
+    /// Builds the hints by testing whether the request fits on each non-empty subset of the NUMA nodes in `all`.
     pub fn new(all: Mask, fits_empty: &dyn Fn(Mask) -> bool, fits_now: &dyn Fn(Mask) -> bool) -> Self {
         let subsets =
             || std::iter::successors(Some(all), |mask| Some(mask.checked_sub(1)? & all)).filter(|mask| *mask != 0);
@@ -26,7 +26,7 @@ impl Hints {
         Self { feasible: subsets().filter(|mask| fits_now(*mask)).collect(), min_width: min_width.unwrap_or(0) }
     }
 
-    /// Hints for `count` CPUs or devices, each given by its location. A set must cover all `reusable` ones.
+    /// Builds hints for `count` CPUs or devices, each given by its NUMA nodes. A hint must cover all `reusable` ones.
     pub fn of_units(count: u64, all: &[Mask], free: &[Mask], reusable: &[Mask]) -> Self {
         let within = |units: &[Mask], mask: Mask| units.iter().filter(|unit| *unit & mask != 0).count() as u64;
         Self::new(union(all.iter().copied()), &|mask| within(all, mask) >= count, &|mask| {
@@ -54,7 +54,8 @@ pub fn merge(policy: TopologyPolicy, requests: &[Hints], distance: &dyn Fn(Mask)
     }
 }
 
-/// Intersects one feasible set of each request. The best result is as wide as the widest request, or else narrower.
+/// Chooses NUMA nodes by intersecting one feasible set from each request. It prefers a result with as many nodes as the
+/// largest request needs, and otherwise one with fewer.
 fn best_effort_affinity(requests: &[Hints], distance: &dyn Fn(Mask) -> u64) -> Mask {
     let narrowest = |hints: &Hints| hints.feasible.iter().map(|mask| mask.count_ones()).min();
     let Some(width) = requests.iter().filter_map(narrowest).max() else { return 0 };

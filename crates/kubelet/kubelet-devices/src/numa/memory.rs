@@ -49,7 +49,7 @@ impl Pool<'_> {
         nodes(mask).filter_map(|node| self.capacity.get(&node)?.get(name)).sum()
     }
 
-    /// Returns whether `mask` has enough free memory, however it is grouped.
+    /// Returns whether the NUMA nodes in `mask` have enough free memory, even if `mask` overlaps another set in use.
     pub fn has_room(&self, request: &Amounts, mask: Mask) -> bool {
         request.iter().all(|(name, bytes)| {
             let others: u64 = self.others.iter().map(|pod| usage(pod, mask, name).1).sum();
@@ -68,7 +68,7 @@ impl Pool<'_> {
         )
     }
 
-    /// Chooses the narrowest set that fits among those that cover the most of `affinity`.
+    /// Chooses the smallest set of NUMA nodes that fits the request, among the sets that cover the most of `affinity`.
     pub fn choose(&self, request: &Amounts, affinity: Mask) -> Option<Mask> {
         let rank = |mask: &Mask| ((affinity & !mask).count_ones(), mask.count_ones());
         self.hints(request).feasible.into_iter().min_by_key(rank)

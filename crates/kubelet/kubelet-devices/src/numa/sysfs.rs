@@ -12,7 +12,7 @@ const ROOT: &str = "/sys/devices/system/node";
 
 pub struct Node {
     pub cpus: Set,
-    /// Regular memory does not include huge pages.
+    /// The node's memory by resource name. The amount of regular memory excludes huge pages.
     pub memory: Amounts,
     pub distances: BTreeMap<u32, u64>,
 }

@@ -36,7 +36,6 @@ pub async fn unreachable(endpoint: &Path) -> io::Error {
     }
 }
 
-/// Waits until the server responds again.
 pub async fn reachable(endpoint: &Path) {
     let mut delay = MIN_RECONNECT_DELAY;
     loop {

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use crate::metrics::Metrics;
 use crate::numa;
 
-/// A CSI driver may have to query its cloud provider.
+/// This is long because a CSI driver may have to query its cloud provider.
 pub(crate) const NODE_INFO_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The generated gRPC types.
@@ -146,7 +146,7 @@ pub async fn call<T>(
     limit: Duration,
     request: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, String> {
-    // Boxed: the generated futures are large.
+    // The request is boxed, because the generated futures are large.
     let response = tokio::time::timeout(limit, Box::pin(request)).await;
     let response = response.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
     response.map(tonic::Response::into_inner).map_err(|status| cri::rpc_error("plugin", status).to_string())

@@ -41,7 +41,6 @@ trait Systemd {
     fn kill_unit(&self, name: &str, whom: &str, signal: i32) -> zbus::Result<()>;
 }
 
-/// Connects to the system bus.
 pub async fn connect() -> anyhow::Result<LogindProxy<'static>> {
     let connecting = Box::pin(zbus::connection::Builder::system().method_timeout(CALL_TIMEOUT).build());
     let failed = "failed to connect to the system D-Bus";

@@ -50,7 +50,7 @@ fn security_context(settings: &Settings, request: &ContainerRequest<'_>) -> cri:
     context
 }
 
-/// Errors are `CreateContainerConfigError` messages.
+/// Builds the container's CRI configuration. An error is the message of a `CreateContainerConfigError`.
 pub(crate) async fn build(deps: &dyn ContainerDeps, request: &ContainerRequest<'_>) -> Result<ContainerConfig, String> {
     let ContainerRequest { pod, container, .. } = *request;
     security::check_non_root(pod, container, request.image)?;

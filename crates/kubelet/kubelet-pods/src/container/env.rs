@@ -63,7 +63,7 @@ impl Environment {
     }
 }
 
-/// Errors are `CreateContainerConfigError` messages.
+/// Builds the container's environment. An error is the message of a `CreateContainerConfigError`.
 pub(crate) async fn build(
     pod: &Pod,
     container: &Container,

@@ -38,7 +38,7 @@ fn pick<T: Copy>(choices: &[T], rng: &mut StdRng) -> T {
     *choices.choose(rng).expect("not empty")
 }
 
-/// Half of the pauses are short enough to interrupt the reaction to the previous fault.
+/// Returns the time until the next fault. Half are short enough to interrupt the reaction to the last fault.
 pub fn pause(rng: &mut StdRng) -> Duration {
     let limit = pick(&[300, 8000], rng);
     Duration::from_millis(rng.random_range(1..limit))
@@ -104,7 +104,7 @@ pub fn inject(world: &mut World, rng: &mut StdRng) {
     let Some(uid) = active.choose(rng).filter(|_| active.len() > 1) else { return create_pod(world, rng) };
     let running = (0..world.instances.len()).filter(|index| world.instances[*index].is_running()).choose(rng);
     let until = clock::now() + Duration::from_secs(rng.random_range(2..15));
-    // The reaction to a fault is where failed calls matter most.
+    // Often make calls fail right after a fault, because the kubelet's reaction to it is where that matters most.
     if rng.random_bool(0.3) {
         world.cri_flaky_until = until;
     }

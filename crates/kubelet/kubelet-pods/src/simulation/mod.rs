@@ -30,12 +30,12 @@ use self::world::{Shared, World};
 
 const SEEDS: u64 = 30;
 const FAULTS_PER_SEED: usize = 25;
-/// Longer than a relist, a grace period and the back-offs of all containers in sequence.
+/// This is longer than a relist, a grace period and the back-offs of all containers in sequence.
 const SETTLE: Duration = Duration::from_secs(180);
-/// Includes one relist.
+/// How long an idle kubelet is observed. It is long enough to include one relist.
 const IDLE: Duration = Duration::from_secs(35);
 
-/// Prefers memory, because synced checkpoints are slow on a disk.
+/// Creates the kubelet's root directory, in memory if possible, because synced checkpoints are slow on a disk.
 fn temporary_root() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a temporary directory")
 }
@@ -45,7 +45,7 @@ fn simulate(seed: u64) -> Shared {
     let root = temporary_root();
     let mut rng = StdRng::seed_from_u64(seed);
     let world = World::new(seed);
-    // No fault here is a restore, so none may cost a pod its sandbox under any plugin.
+    // These faults include no store restore, so no CNI plugin may cause a sandbox to be replaced as stale.
     world.lock().network.plugin = match seed % 3 {
         0 => Plugin::HostLocal,
         1 => Plugin::Whereabouts,

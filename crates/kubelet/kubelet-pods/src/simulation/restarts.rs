@@ -13,7 +13,7 @@ use super::{faults, temporary_root};
 use crate::clock;
 
 const UID: &str = "pod";
-/// Enough for a pod to start or to stop.
+/// This is long enough for a pod to start or to stop.
 const STAGE: Duration = Duration::from_secs(20);
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -45,7 +45,7 @@ fn lose_sandbox(world: &mut World, uid: &str) {
     world.stop_sandbox(&world.ready_sandbox(uid).expect("a sandbox").clone());
 }
 
-/// Returns the pods that the informer still has.
+/// Restores the API from `backup`. Returns the pods from before the restore, which the informer still has.
 fn restore(world: &mut World, backup: &Backup) -> Objects {
     world.log("* restore");
     if world.network.plugin != Plugin::HostLocal {

@@ -62,14 +62,14 @@ impl Instance {
 pub struct World {
     seed: u64,
     serial: u64,
-    /// By UID, which is also the name.
+    /// The pods in the API by UID, which is also each pod's name.
     pub pods: BTreeMap<String, Arc<Pod>>,
     /// Pods whose resources have been changed.
     pub resized: BTreeSet<String>,
     pub watch: Option<UnboundedSender<Change<Pod>>>,
     pub sandboxes: BTreeMap<String, PodSandbox>,
     pub network: Network,
-    /// In order of creation.
+    /// All containers, in order of creation.
     pub instances: Vec<Instance>,
     pub events: Option<UnboundedSender<Event>>,
     /// Names of the CRI calls in progress.
@@ -82,7 +82,7 @@ pub struct World {
     pub is_evicting: bool,
     /// Whether a pod may start from the beginning after its removal.
     pub reuses_uids: bool,
-    /// `None` draws the reaction to each stop signal from the seed.
+    /// Whether containers ignore stop signals. With `None`, the seed decides for each signal.
     pub ignores_signals: Option<bool>,
     pub fails_post_start: bool,
     /// Static pods.

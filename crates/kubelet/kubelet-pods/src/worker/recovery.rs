@@ -23,7 +23,7 @@ impl Worker {
         self
     }
 
-    /// Must run before the plan's kills begin: afterwards only the checkpoint tells why a container exited.
+    /// Must run before containers are stopped, because afterward only the checkpoint tells why a container exited.
     pub(super) fn save(&self, pod: &Pod, runtime: &PodRuntime, plan: &Plan) {
         if plan.finished {
             return;

@@ -166,7 +166,7 @@ impl Pods {
             self.start(deps, pod);
         }
         drop(starting);
-        // Its manifest may have come back meanwhile.
+        // The pod's manifest may have reappeared meanwhile, and can start now.
         self.start_static(deps);
     }
 }

@@ -41,8 +41,8 @@ impl Worker {
         if !deleted {
             return if is_cleared { NextSync::At(None) } else { again };
         }
-        // If a successor waits for this entry, it may be the API server itself. The successor then takes over the
-        // mirror pod.
+        // Skip the API call if a new version of this static pod waits to start, because it may be the API server
+        // itself. The new version then takes over the mirror pod.
         if self.cleanup == Cleanup::Released && !self.pods.blocks_successor(&self.entry) {
             if let Err(error) = self.delete_from_api(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");

@@ -117,7 +117,7 @@ impl Worker {
             self.termination.finished.cancel();
         }
         let Some(job) = &self.tasks.job else { return };
-        // A plan also tears down while the job's own sandbox is not ready yet.
+        // `stops_pod` is also set while the job is still creating the sandbox, which is not a completion.
         let has_completed = plan.stops_pod && runtime.current_sandbox(spec::host_network(pod)).is_some();
         let image = |of: &Pod, name: &str| spec::container(of, name).and_then(|container| container.image);
         if has_completed || self.sync_state.starting.iter().any(|name| image(pod, name) != image(&job.pod, name)) {

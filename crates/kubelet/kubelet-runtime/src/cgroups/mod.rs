@@ -60,7 +60,7 @@ pub struct Cgroups {
     root: String,
     per_qos: bool,
     has_quotas: bool,
-    /// In microseconds.
+    /// The CFS quota period, in microseconds.
     cpu_period: i64,
     has_static_cpu_policy: bool,
     single_process_oom_kill: bool,
@@ -298,7 +298,6 @@ impl Cgroups {
         self.per_qos.then(|| self.hierarchy.working_set(&self.parent(pod))).filter(|bytes| *bytes > 0)
     }
 
-    /// How many processes a pod has.
     pub fn pids(&self, pod: &Pod) -> u64 {
         if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }
     }

@@ -36,7 +36,7 @@ pub struct Images {
     backoff: parking_lot::Mutex<Backoff>,
 }
 
-/// The credentials for one pull attempt, and the proofs of access (see [`pull_records`]) to record if it succeeds.
+/// The credentials for one pull attempt, and their IDs (see [`pull_records`]) to record if it succeeds.
 type PullAttempt = (Option<AuthConfig>, Vec<String>);
 
 /// Returns the default pull policy. An image without tag or digest counts as `latest`.
@@ -200,7 +200,7 @@ impl Images {
         let before = self.cri.list_images(ListImagesRequest::default()).await.map_err(|e| e.to_string())?.images;
         let mut own = self.secret_credentials(pod, image).await;
         own.extend(Box::pin(self.service_account_credentials(pod, image)).await);
-        // A pull without the pod's own credentials needs no intent record, because any pod may use that image.
+        // A pull is recorded in advance only if it uses the pod's own credentials. Otherwise any pod may use the image.
         let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
         let proofs = self.try_credentials(pod, own, image, sandbox).await;
         let found = self.status(image).await.map_err(|e| e.to_string())?;
@@ -217,8 +217,8 @@ impl Images {
         found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
     }
 
-    /// Tries each matching credential in turn, and then none. Returns the proofs of access of the attempt that
-    /// succeeded.
+    /// Tries each matching credential in turn, and then a pull without any. Returns the IDs of the credentials that
+    /// worked.
     ///
     /// containerd uses its own credentials, such as a mirror's, only for a request that has none.
     async fn try_credentials(
@@ -242,7 +242,7 @@ impl Images {
                 Err(error) if has_credentials || last.is_empty() => {
                     last = error.to_string().replace("rpc error: code = Unknown desc = ", "");
                 }
-                // The reason why the credentials failed is the more useful one.
+                // Keep the error of the pull with credentials, which is more useful than the anonymous one's.
                 Err(_) => {}
             }
         }

@@ -1,6 +1,6 @@
 //! Records the credentials with which each image was pulled (KEP-2535). A pod can use a private image that another pod
-//! pulled only if it has the same credentials, or pulls it successfully itself. Credentials are stored as proofs of
-//! access: strings that identify them without revealing them.
+//! pulled only if it has the same credentials, or pulls it successfully itself. Only credential IDs (`proofs`) are
+//! stored: strings that identify credentials without revealing them.
 //!
 //! An image without a record counts as preloaded. So a pull is recorded before it begins, because the runtime may
 //! finish it while the kubelet is down.
@@ -17,16 +17,16 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// The maximum number of proofs per image. The oldest are dropped, so their pods pull again.
+/// The limit per image. The oldest IDs are dropped, so pods with those credentials pull the image again.
 const MAX_PROOFS: usize = 200;
 const MAX_PULL_SECONDS: i64 = 2 * 3600;
-/// The proof of a pull without credentials, or with the node's.
+/// The credential ID of a pull without credentials, or with the node's. Any pod may use such an image.
 pub const ANY_POD: &str = "";
 
 /// The pull record of an image, stored under the hash of its ID.
 #[derive(Default, Deserialize, Serialize)]
 struct PullRecord {
-    /// The proofs of access, each with the repository that accepted it.
+    /// The credential IDs, each with the repository that accepted those credentials.
     proofs: Vec<(String, String)>,
 }
 
@@ -66,14 +66,14 @@ fn hash(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-/// Returns two proofs: the Secret's UID, which survives a password change, and a hash that matches the same password in
+/// Returns two IDs: the Secret's UID, which survives a password change, and a hash that matches the same password in
 /// another Secret.
 pub fn proofs(secret_uid: &str, auth: &AuthConfig) -> Vec<String> {
     vec![format!("secret {secret_uid}"), hash(&format!("{:?}", [&auth.username, &auth.password, &auth.identity_token]))]
 }
 
 impl PullRecords {
-    /// Returns the proofs of which a pod needs one to use a local image, or `None` if it needs none.
+    /// Returns the credential IDs of which a pod needs one to use a local image, or `None` if any pod may use it.
     pub fn required_proofs(&self, image: &str, found: &Image) -> Option<Vec<String>> {
         if self.policy == Verification::NeverVerify {
             return None;
@@ -98,7 +98,7 @@ impl PullRecords {
         }
     }
 
-    /// Records the start of a pull. `all` are the existing images. Returns the name to pass to [`PullRecords::end`].
+    /// Records the start of a pull. `all` are the existing images. Returns the name for [`PullRecords::remove_intent`].
     pub fn begin(&self, image: &str, all: &[Image], now: Timestamp) -> Result<String, String> {
         let at_second = now.as_second();
         let (name, before) = (hash(&format!("{image} {now}")), all.iter().map(|one| one.id.clone()).collect());

@@ -33,7 +33,7 @@ impl Swap {
 pub struct CgroupCounters {
     pub user_seconds: Option<f64>,
     pub system_seconds: Option<f64>,
-    /// With cgroups v2, only since Linux 5.19.
+    /// The peak memory usage. With cgroups v2, it is available only since Linux 5.19.
     pub peak_memory_bytes: Option<f64>,
     pub threads: Option<f64>,
 }

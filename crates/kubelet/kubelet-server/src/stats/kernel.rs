@@ -26,7 +26,7 @@ pub(crate) struct Interface {
 #[derive(Debug, Serialize)]
 pub(crate) struct Network {
     time: Timestamp,
-    /// `eth0`, where there is one.
+    /// The default interface, which is `eth0` if that exists.
     #[serde(flatten)]
     default: Option<Interface>,
     pub interfaces: Vec<Interface>,
@@ -95,7 +95,7 @@ pub(crate) fn field(lines: &str, name: &str) -> Option<f64> {
 pub(crate) fn host_cpu_time() -> (u64, Option<Timestamp>) {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = stat.lines().next().unwrap_or_default().split_whitespace().filter_map(|word| word.parse::<u64>().ok());
-    // user nice system idle iowait irq softirq steal, in hundredths of a second
+    // The columns are user, nice, system, idle, iowait, irq, softirq and steal, in hundredths of a second.
     let busy: u64 = ticks.take(8).enumerate().filter(|(at, _)| !matches!(at, 3 | 4)).map(|(_, ticks)| ticks).sum();
     let booted = stat.lines().find_map(|line| Timestamp::from_second(line.strip_prefix("btime ")?.parse().ok()?).ok());
     (busy * 10_000_000, booted)

@@ -163,7 +163,6 @@ fn container(sample: &ContainerSample) -> Value {
     stats
 }
 
-/// Sums the CPU and memory statistics of the containers.
 fn total(samples: &[&ContainerSample]) -> Value {
     let sum = |read: fn(&ContainerSample) -> Option<cri::v1::UInt64Value>| {
         samples.iter().filter_map(|sample| read(sample)).map(|it| it.value).reduce(u64::saturating_add)

@@ -210,7 +210,6 @@ async fn inbound<A: Connection, B: Connection>(
     has_input && is_writable
 }
 
-/// Converts one client message to SPDY frames for the runtime.
 fn frames(message: &[u8], ids: &BTreeMap<u8, u32>) -> Vec<Bytes> {
     let id = |channel: &u8| ids.get(channel).copied();
     match message.split_first() {
@@ -249,7 +248,7 @@ async fn outbound<A: Connection, B: Connection>(
                     }
                 }
                 Frame::Reset { stream, .. } => open.retain(|c| channels.get(&stream) != Some(c)),
-                // The peer's pings are even; ours, if any, would be odd.
+                // Pings from the runtime have even IDs and need a reply. Odd IDs would be the kubelet's own.
                 Frame::Ping(id) if id % 2 == 0 => drop(pings.try_send(id)),
                 Frame::GoAway => return Ok(OutputEnd::Finished),
                 _ => {}

@@ -143,7 +143,6 @@ impl Decoder {
         &mut self.buffer
     }
 
-    /// The next whole frame, if there is one.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, Error> {
         if self.buffer.len() < 8 {
             return Ok(None);

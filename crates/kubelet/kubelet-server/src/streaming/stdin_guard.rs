@@ -17,7 +17,8 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, sleep};
 
-/// Much shorter than the start of a process, which lies between the creation of the FIFOs and containerd's first read.
+/// How often to look for new FIFOs. They must be found before containerd first reads them, and this is much shorter
+/// than the process start that precedes that read.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// containerd's limit on the time until a client has opened its streams. It then creates the FIFOs and the process.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -104,7 +105,7 @@ impl StdinGuard {
         let execs = execs_with_stdin(&self.io_dir);
         let mut held = GUARDED_EXECS.lock();
         let prefix = execs.difference(&self.earlier).find(|prefix| !held.contains(*prefix))?;
-        // With both modes, opening a FIFO does not block.
+        // Opening a FIFO for both reading and writing does not block.
         let open = |stream| File::options().read(true).write(true).open(fifo(prefix, stream)).ok();
         let fifos = [open("stdout")?, open("stderr")?];
         held.insert(prefix.clone());

@@ -81,7 +81,7 @@ impl State {
         })
     }
 
-    /// Returns the `state` label of the metric.
+    /// Returns the `state` label of `kubelet_podcertificate_states`.
     pub fn name(&self) -> &'static str {
         match (&self.refusal, &self.credential, Timestamp::now()) {
             (Some(Refusal { is_denied: true, .. }), ..) => "denied",

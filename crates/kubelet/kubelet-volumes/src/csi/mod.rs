@@ -45,7 +45,7 @@ dependencies! {
 pub use source::Source;
 pub use unstage::retry_unstaging;
 
-/// The end of the error for a volume that the node has no room to attach. Its pod should fail rather than wait.
+/// The suffix of the error message when the node's attachment limit is reached. The pod should then fail, not wait.
 pub const ATTACHMENT_LIMIT: &str = "Node has reached its volume attachment limit";
 /// The gRPC code with which a driver reports that limit.
 const RESOURCE_EXHAUSTED: i32 = 8;
@@ -161,13 +161,13 @@ fn driver(plugins: &Plugins, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
 /// Stages and publishes a volume, or republishes and expands it.
 pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Source) -> Result<VolumePath> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
-    // The checkpoint counts only once the driver has been called, because the CSIDriver object may be created after the
-    // pod.
+    // The checkpoint is ignored until the driver has been called, because the CSIDriver object, on which it depends,
+    // may be created after the pod.
     let known = checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|state| state.has_called_driver);
     // A published volume that needs no driver call keeps working while its driver is being replaced.
     let needs_no_call = source.driver_spec.requires_republish != Some(true) && !expand::is_needed(source, &dir);
     if let Some(state) = known.as_ref().filter(|state| needs_no_call && state.is_published()) {
-        // An earlier release may have published it.
+        // An earlier release may have published the volume without writing `vol_data.json`.
         if let Err(error) = vol_data::write(deps.settings(), source, state) {
             tracing::warn!(error, volume = source.name, "failed to write vol_data.json");
         }
@@ -259,7 +259,8 @@ async fn await_attachment(node: &NodeCache, name: &str) -> Result<()> {
     attached.map_err(|_| "Volume not attached according to node status".to_owned())
 }
 
-/// Whether a failed call has certainly ended in the driver. After a timeout or a broken connection it may still succeed.
+/// Whether a failed call is certain to have ended in the driver. After a timeout or a broken connection, it may still
+/// succeed.
 fn is_final_error(error: &str) -> bool {
     let status = error.split_once("rpc error: code = ").and_then(|(_, status)| status.split_once(" desc = "));
     status.is_some_and(|(code, message)| {

@@ -35,7 +35,7 @@ pub struct Source {
     pub read_only: bool,
     pub is_block: bool,
     pub driver_spec: CSIDriverSpec,
-    /// `None` for a volume that the pod defines inline.
+    /// The PVC and its PV, or `None` for a volume that the pod defines inline.
     pub claim: Option<Box<(PersistentVolumeClaim, PersistentVolume)>>,
     pub stage_secret: Option<Key>,
     pub expand_secret: Option<Key>,

@@ -14,7 +14,7 @@ use crate::disk::Disk;
 use crate::mounts::path_error;
 use crate::volume::Result;
 
-/// The programs that limited volumes need, with their Debian packages.
+/// The programs that size-limited volumes need, with their Debian packages.
 const REQUIRED_PROGRAMS: [(&str, &str); 3] =
     [("losetup", "mount"), ("mkfs.ext4", "e2fsprogs"), ("resize2fs", "e2fsprogs")];
 
@@ -60,7 +60,7 @@ impl Limits {
     }
 }
 
-/// Returns why this node cannot have limited volumes at all.
+/// Returns why this node cannot have size-limited volumes at all.
 pub fn missing_requirement() -> Option<String> {
     if let Some((program, package)) = REQUIRED_PROGRAMS.into_iter().find(|(program, _)| !is_installed(program)) {
         return Some(format!("{program} is missing; install the package {package}"));

@@ -1,5 +1,5 @@
-//! The files behind [`podsync::volume_pressure`]: a reserve on each disk with directory volumes, and a marker for each
-//! volume whose pods were stopped. Both outlive the kubelet.
+//! Stores the state of [`podsync::volume_pressure`] in files: one that reserves space on each disk with directory
+//! volumes, and a marker for each volume whose pods were stopped. Both survive a kubelet restart.
 
 use std::fs::{self, File};
 use std::io;
@@ -74,7 +74,7 @@ pub async fn check_mount(
     }
     let Some((_, disk)) = filesystem(settings, locks, dir).await else { return Ok(()) };
     let marker = settings.root_dir.join(STOPPED_VOLUMES_DIR).join(dir.file_name().unwrap_or_default());
-    // A full disk may have had no room for the marker yet, or for its content.
+    // On a full disk, the marker file may be missing or empty, because there was no room to write it.
     let stopped_at = fs::read_to_string(&marker).ok().map(|text| text.parse().unwrap_or(u64::MAX));
     if !disk.has_recovered()
         && (stopped_at.is_some() || disk.is_nearly_full())

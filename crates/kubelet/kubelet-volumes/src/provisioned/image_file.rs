@@ -1,4 +1,5 @@
-//! The image file of a limited volume: an ext4 file system whose blocks are all allocated on the host. All of it blocks.
+//! The image file of a size-limited volume: an ext4 file system whose blocks are all allocated on the host. All
+//! functions block.
 //!
 //! Every mount of an image shares one loop device, which the kernel detaches after the last one. A lock on the file
 //! orders these operations, also between the kubelets of a local cluster.
@@ -95,7 +96,7 @@ pub fn keep_reserved(path: &Path) -> Result<()> {
 pub struct MountedImage {
     dir: WorkDir,
     device: PathBuf,
-    /// Holds the lock.
+    /// The open image file, which holds the lock on it.
     file: File,
 }
 
@@ -123,7 +124,6 @@ impl MountedImage {
         Ok(Self { dir, device, file })
     }
 
-    /// Returns the volume's top directory.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("image").join(DATA_DIR)
     }

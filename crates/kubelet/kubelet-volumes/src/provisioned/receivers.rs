@@ -8,7 +8,7 @@ use kubelet_common::keyed_mutex::KeyedMutex;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-/// By PV name: the token of the latest receiver, which is cancelled once that has ended.
+/// The token of each PV's latest receiver, by PV name. It is cancelled once that receiver has ended.
 static LATEST_RECEIVERS: Mutex<BTreeMap<String, CancellationToken>> = Mutex::new(BTreeMap::new());
 static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
 

@@ -30,7 +30,8 @@ use crate::directory::run_with_timeout;
 use crate::layout;
 use crate::volume::Result;
 
-/// The poll interval doubles from the first to the second after a pod ends, when its PVC is most likely deleted.
+/// The shortest and the longest poll interval. It starts short and doubles after a pod ends, because the pod's PVC is
+/// most likely to be deleted then.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Orphans are reported again before their Event expires.
@@ -40,9 +41,9 @@ const MAX_LISTED: usize = 4000;
 /// The same limit for the stale copies of moved volumes. An interrupted move of a further volume has to be rerun.
 const MAX_SUPERSEDED: usize = 1000;
 const STARTUP_ATTEMPTS: usize = 5;
-/// How often the free capacity for limited volumes is measured.
+/// How often the free capacity for size-limited volumes is measured.
 const CAPACITY_INTERVAL: Duration = Duration::from_secs(15);
-/// A Node annotation in which an administrator names further directories of limited volumes, separated by commas.
+/// A Node annotation in which an administrator names further directories of size-limited volumes, separated by commas.
 const DIRECTORIES_ANNOTATION: &str = "local.coxswain.io/directories";
 /// In a node of a local cluster, a link to the directory that the built-in classes name.
 const LOCAL_CLUSTER_PARENT: &str = "/run/coxswain-volumes";
@@ -64,7 +65,8 @@ impl Reclaimer<'_> {
     /// Runs until it is dropped.
     pub async fn run(&self, node: &NodeCache) {
         node.wait_for(|_| true).await;
-        // A list without the migrated volumes would let their PVs be deleted too early.
+        // Loading is retried, because a volume list that lacks the migrated records would let their PVs be deleted too
+        // early.
         for _ in 0..STARTUP_ATTEMPTS {
             let Err(error) = self.load().await else { break };
             tracing::warn!(error, "failed to load the records of local volumes");
@@ -97,7 +99,7 @@ impl Reclaimer<'_> {
         Ok(())
     }
 
-    /// Returns the values of the annotations [`HELD`] and [`SUPERSEDED`].
+    /// Returns the values of the annotations [`NODE_VOLUMES_ANNOTATION`] and [`STALE_COPIES_ANNOTATION`].
     fn list(&self) -> [String; 2] {
         let records = self.records().all();
         [(false, MAX_LISTED), (true, MAX_SUPERSEDED)].map(|(only_stale, limit)| {
@@ -106,7 +108,7 @@ impl Reclaimer<'_> {
         })
     }
 
-    /// Measures the free capacity for limited volumes, and allocates any blocks that their images have lost.
+    /// Measures the free capacity for size-limited volumes, and allocates any blocks that their images have lost.
     async fn measure(&self, node: Option<&Node>) -> Report {
         let (records, mut report) = (self.records().all(), Report::default());
         let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES_ANNOTATION));
@@ -144,7 +146,7 @@ impl Reclaimer<'_> {
     /// Keeps the Node's list of volumes and its free capacity up to date.
     async fn sync_node_annotations(&self, cache: &NodeCache) {
         loop {
-            // In this order, the free capacity never includes the space of a listed volume.
+            // Volumes are listed before measuring, so the free capacity never includes the space of a listed volume.
             let list = self.list();
             let room = Box::pin(self.measure(cache.get().as_deref())).await;
             let differs = |node: &Node| {
@@ -161,7 +163,7 @@ impl Reclaimer<'_> {
                 Ok(node) => cache.update(node.into()),
                 Err(error) => tracing::warn!(error, "failed to list local volumes on the Node"),
             }
-            // The write failed, or a webhook undid it.
+            // If the Node still differs, the write failed or a webhook undid it.
             if cache.get().is_some_and(|node| differs(&node)) {
                 sleep(POLL_INTERVALS[0]).await;
             }

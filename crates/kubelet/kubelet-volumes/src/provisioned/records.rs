@@ -1,4 +1,4 @@
-//! Creates and deletes volumes together with their records. Callers of [`Records`] hold the volume's lock.
+//! Creates and deletes volumes together with their records. Callers of [`VolumeRecords`] hold the volume's lock.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -19,7 +19,7 @@ use crate::directory::{create_private, make_writable, run_with_timeout};
 use crate::mounts::{mounts_below, path_error, remove_tree};
 use crate::volume::Result;
 
-/// Keyed by PV name while a record is read and acted on, and by path during IO that may hang.
+/// Locks that are keyed by PV name while a record is read and acted on, and by path during IO that may hang.
 pub static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
 pub static RECORDS_CHANGED: Notify = Notify::const_new();
 

@@ -34,7 +34,7 @@ const NEARLY_LOW_BYTES: u64 = 2 << 30;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The interval for a volume above its request, so that an expansion or a clean-up is noticed soon.
 const OVER_REQUEST_MEASURE_INTERVAL: Duration = Duration::from_secs(30);
-/// Directory walks take at most one part in this many of the time, unless the disk is low on space.
+/// The time spent on directory walks is at most the elapsed time divided by this, unless the disk is low on space.
 const WALK_TIME_DIVISOR: u32 = 20;
 /// The Event is repeated this often, so that `coxswain why` does not treat it as outdated.
 const EVENT_REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -88,7 +88,7 @@ pub struct Monitor<'a> {
     client: &'a kube::Client,
     events: &'a Events,
     locks: KeyedMutex,
-    /// By PV name.
+    /// The last measurement of each volume, by PV name.
     usages: BTreeMap<String, Usage>,
 }
 
@@ -194,7 +194,8 @@ impl<'a> Monitor<'a> {
         }
         let stopped = self.evict_for_one_volume(&state, records, evictor).await;
         let has_stopped = stopped.is_some();
-        // Space that was lost meanwhile may have gone to a writer that has yet to be stopped.
+        // If the disk is still filling and no pod was evicted, the reserve is kept, because the writer would fill that
+        // too.
         let now = self.read_filesystem(&disk.paths[0]).await.filter(|now| has_stopped || !now.is_filling(state.free()));
         let Some(now) = now else { return };
         let released = self.resize_reserve(disk, now, has_stopped).await;
@@ -203,7 +204,7 @@ impl<'a> Monitor<'a> {
         }
         if released > 0 {
             tracing::warn!(bytes = released, "disk with volumes is nearly full; released part of its reserve");
-            // A writer can take it all before the disk is read again.
+            // The released space counts as free now, because a pod can fill it before the next measurement.
             let free = [now.free()[0] + released, now.free()[1]];
             self.measurements(records).for_each(|last| last.peak_free = max_amounts(last.peak_free, free));
         }
@@ -228,7 +229,7 @@ impl<'a> Monitor<'a> {
         resized.unwrap_or(0)
     }
 
-    /// Evicts the writers of the volume that [`Filesystem::choose`] selects. Returns that volume.
+    /// Evicts the writers of the volume that [`Filesystem::select_volume_to_stop`] selects. Returns that volume.
     async fn evict_for_one_volume<'r>(
         &mut self,
         state: &Filesystem,
@@ -250,7 +251,7 @@ impl<'a> Monitor<'a> {
         let _ = self.mark_stopped(record);
         tracing::warn!(pv = record.name(), pvc = record.claim, "volume is filling its disk; evicting its pods");
         evictor.evict(&writers, &state.reason(&record.claim, &last)).await;
-        // The others are stopped only if they go on growing.
+        // The pods of the other volumes are evicted only if those volumes keep growing after this eviction.
         self.measurements(records).for_each(Measurement::reset_baseline);
         Some(record)
     }

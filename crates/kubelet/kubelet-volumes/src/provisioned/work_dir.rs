@@ -28,7 +28,6 @@ impl WorkDir {
         &self.0
     }
 
-    /// Creates a subdirectory.
     pub fn subdirectory(&self, name: &str) -> Result<PathBuf> {
         let path = self.0.join(name);
         std::fs::create_dir(&path).map_err(path_error(&path))?;

@@ -29,7 +29,7 @@ pub fn of_volume(pod: &Pod, volume: &str, default: &str) -> Result<Option<String
     if policy == Some("Recursive") { Ok(None) } else { of_containers(pod, volume, default) }
 }
 
-/// Like [`of_volume`], whatever the pod's `seLinuxChangePolicy`.
+/// Like [`volume_label`], whatever the pod's `seLinuxChangePolicy`.
 pub fn of_containers(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let mut labels = BTreeSet::new();

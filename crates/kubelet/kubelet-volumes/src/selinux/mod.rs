@@ -22,7 +22,6 @@ const SELINUXFS: [&str; 2] = ["/sys/fs/selinux", "/selinux"];
 const ACCESS_MODES: [(&str, &str); 4] =
     [("ReadWriteMany", "RWX"), ("ReadOnlyMany", "ROX"), ("ReadWriteOnce", "RWO"), ("ReadWriteOncePod", "RWOP")];
 
-/// The label that a pod needs on a volume.
 #[derive(Deserialize, Serialize)]
 struct Reservation {
     /// The driver and the volume handle.
@@ -59,7 +58,7 @@ fn default_label() -> Option<String> {
     label::setting(&contexts, "file").map(str::to_owned)
 }
 
-/// Returns the context that [`reserve`] chose for a volume of a pod.
+/// Returns the context that [`reserve_label`] chose for a volume of a pod.
 pub fn mount_context(pod_dir: &Path, name: &str) -> Option<String> {
     checkpoint::read::<Reservation>(pod_dir, name)?.context().map(str::to_owned)
 }

@@ -1,7 +1,7 @@
-//! Finds what rsync's comparison of sizes and modification times would miss. All of it blocks.
+//! Finds what rsync's comparison of sizes and modification times would miss. All functions block.
 //!
 //! A pod can set a file's modification time, but not its inode or its change time. Files that keep both between the
-//! inventory and the pause need no second checksum.
+//! inventory and the moment when the move pauses the pods need no second checksum.
 
 use std::collections::HashMap;
 use std::fs::Metadata;

@@ -108,7 +108,7 @@ impl<'a> Volume<'a> {
         records::prepare(self.settings, &self.object, false, None).await
     }
 
-    /// Like [`Self::record`], and also checks that the node can copy, and measures the volume.
+    /// Like [`Self::save_record`], and also checks that the node can copy, and measures the volume.
     pub async fn prepare(&self) -> Result<Space> {
         if !capacity::is_installed("rsync") {
             return Err("rsync is missing; install the package rsync".to_owned());
@@ -129,7 +129,7 @@ impl<'a> Volume<'a> {
         self.with_private_mount(false, measure).await
     }
 
-    /// Records the state of the source's files, so that [`Self::changes`] can tell which ones were written since.
+    /// Records the state of the source's files, so that [`Self::changed_files`] can tell which ones were written since.
     pub async fn take_inventory(&self, run: &str) -> Result<()> {
         self.as_source(run)?;
         let (file, salt) = (self.inventory_file()?, run.to_owned());

@@ -38,13 +38,13 @@ const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// How the target compares its files with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
-    /// By size and modification time.
+    /// Compares sizes and modification times.
     Quick,
-    /// By checksum.
+    /// Compares checksums.
     Checksum,
-    /// By checksum, after removing the target's hard links.
+    /// Compares checksums, after removing the target's hard links.
     Relink,
-    /// By checksum, but only the files in the list of this many bytes that the client sends first.
+    /// Compares checksums, but only of the files in a list that the client sends first. The list has this many bytes.
     Listed(usize),
     /// Like `Quick`, but only counts the differences.
     Compare,
@@ -75,7 +75,7 @@ impl Pass {
 /// One side of a copy that is ready to run.
 pub struct Copy {
     view: PrivateMount,
-    /// Set for the target.
+    /// The comparison mode and the write access to the volume. Set only on the receiving side.
     receiving: Option<(Pass, Receiver)>,
 }
 

@@ -1,4 +1,4 @@
-//! APIServices.
+//! The table columns of APIServices.
 
 use serde_json::Value;
 

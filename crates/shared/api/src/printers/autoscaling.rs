@@ -7,7 +7,6 @@ use crate::conversion::autoscaling::to_storage;
 use crate::meta;
 use crate::table::{Cells, Column, Printer};
 
-/// How many metrics are shown.
 const METRICS_SHOWN: usize = 2;
 
 pub fn scale(of_custom: bool) -> Printer {
@@ -71,7 +70,7 @@ fn metrics(scaler: &Value) -> String {
     }
 }
 
-/// `cpu: 10%/80%`, `3/5`, `3/5 (avg)`
+/// Formats a metric's current and target values, such as `cpu: 10%/80%`, `3/5` or `3/5 (avg)`.
 fn metric(wanted: &Value, current: Option<&Value>) -> String {
     let (part, named) = match text(wanted, "/type") {
         "Resource" => ("resource", true),

@@ -1,4 +1,4 @@
-//! Events.
+//! The table columns of Events.
 
 use serde_json::Value;
 

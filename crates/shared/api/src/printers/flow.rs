@@ -1,4 +1,4 @@
-//! `flowcontrol.apiserver.k8s.io`.
+//! The table columns of FlowSchemas and PriorityLevelConfigurations.
 
 use super::{Cell, NONE, age, age_column, column, condition, number, printer, text, text_or};
 use crate::meta;

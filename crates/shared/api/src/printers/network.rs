@@ -69,7 +69,7 @@ fn external_ip(service: &Value) -> String {
     }
 }
 
-/// Addresses of the load balancer, each once, sorted.
+/// Returns the load balancer's addresses, sorted and without duplicates.
 fn load_balancer_addresses(object: &Value) -> String {
     let points = list(object, "/status/loadBalancer/ingress").iter();
     let addresses: BTreeSet<&str> = points.map(|p| text_or(p, "/ip", text(p, "/hostname"))).collect();

@@ -87,7 +87,7 @@ impl Summary {
         summary
     }
 
-    /// Goes through the init containers up to the first that is not done; true if there is one.
+    /// Adds the init containers up to the first that has not finished, and returns whether there is such a one.
     fn add_init_containers(&mut self, pod: &Value, sidecars: &HashSet<&str>) -> bool {
         for (done, status) in list(pod, "/status/initContainerStatuses").iter().enumerate() {
             self.add_restarts(status);
@@ -160,7 +160,7 @@ fn exit_reason(terminated: &Value) -> String {
     }
 }
 
-/// Init containers that keep running beside the others.
+/// Returns the names of the init containers that keep running beside the regular ones.
 fn sidecars(pod: &Value) -> HashSet<&str> {
     let init = list(pod, "/spec/initContainers").iter();
     init.filter(|c| text(c, "/restartPolicy") == "Always").map(|c| text(c, "/name")).collect()

@@ -59,7 +59,6 @@ pub fn storage_version_migration() -> Printer {
     })
 }
 
-/// Returns the first of the conditions that is true.
 fn state(object: &Value, conditions: [&'static str; 3], otherwise: &'static str) -> &'static str {
     conditions.into_iter().find(|name| condition_is_true(object, name)).unwrap_or(otherwise)
 }

@@ -32,7 +32,7 @@ pub fn deployment() -> Printer {
     })
 }
 
-/// `2/3`
+/// Formats the ready and the desired replicas, such as `2/3`.
 fn ready_of(object: &Value) -> Cell {
     let (ready, desired) = (number(object, "/status/readyReplicas"), number(object, "/spec/replicas"));
     format!("{ready}/{desired}").into()
@@ -42,7 +42,7 @@ pub fn replica_set() -> Printer {
     printer(replica_columns(), |object| replica_cells(object, label_selector(object, "/spec/selector")))
 }
 
-/// Its selector is a plain set of labels.
+/// A ReplicationController's selector is a plain map of labels.
 pub fn replication_controller() -> Printer {
     printer(replica_columns(), |object| replica_cells(object, labels(object, "/spec/selector")))
 }

@@ -1,4 +1,4 @@
-//! `batch/v1`.
+//! The resources of `batch/v1`: Jobs and CronJobs.
 
 use super::namespaced;
 use super::workload::count;

@@ -1,4 +1,4 @@
-//! What describes the cluster itself: `coordination.k8s.io`, `events.k8s.io`, `apiextensions.k8s.io`,
+//! The API groups that describe the cluster itself: `coordination.k8s.io`, `events.k8s.io`, `apiextensions.k8s.io`,
 //! `apiregistration.k8s.io`, `node.k8s.io`, `storage.k8s.io`.
 
 use super::{cluster, core, namespaced};

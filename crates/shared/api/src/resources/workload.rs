@@ -50,7 +50,7 @@ const POD_FIELDS: &[(&str, FieldReader)] = &[
     ("status.nominatedNodeName", |o| text(o, "/status/nominatedNodeName")),
 ];
 
-/// A count that Go would hold as a plain integer: zero when absent.
+/// Formats a count. An absent one is zero, because Go holds it as a plain integer.
 pub(super) fn count(object: &Value, pointer: &str) -> String {
     let found = text(object, pointer);
     if found.is_empty() { "0".to_owned() } else { found }

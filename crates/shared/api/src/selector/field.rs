@@ -40,7 +40,7 @@ pub struct FieldSelector {
 }
 
 impl FieldSelector {
-    /// The grammar of `fieldSelector=`; `\\`, `\,` and `\=` escape in values.
+    /// Parses the `fieldSelector` query parameter. In values, `\\`, `\,` and `\=` are escapes.
     pub fn parse(text: &str) -> Result<Self, FieldError> {
         let mut terms = Vec::new();
         for part in split(text) {
@@ -103,7 +103,7 @@ fn selects_by(resource: &Resource, field: &str) -> bool {
         ("metadata.name", _) => true,
         ("metadata.namespace", custom) => resource.namespaced() || (custom.is_none() && resource.selectable.is_empty()),
         (_, Some(custom)) => custom.selectable.iter().any(|name| name == field),
-        // The row has this field only so that its positions match those of the core Event.
+        // `events.k8s.io` lists `source` only to keep its fields in the same order as those of the core Event.
         ("source", None) if resource.group == "events.k8s.io" => false,
         (_, None) => resource.selectable.iter().any(|(name, _)| name == field),
     }

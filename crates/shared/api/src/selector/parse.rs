@@ -154,7 +154,7 @@ impl Parser {
         })
     }
 
-    /// `(a,b)`; an empty place between commas is an empty value.
+    /// Parses a set such as `(a,b)`. Nothing between two commas is an empty value.
     fn set(&mut self) -> Result<Vec<String>, String> {
         match self.next() {
             Token::Open => {}

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::duration;
 
-/// Delimits each timestamp in a [`Line`]. It cannot occur unescaped in JSON.
+/// Delimits each timestamp in a [`EncodedCells`]. It cannot occur unescaped in JSON.
 const TIME_DELIMITER: char = '\0';
 
 #[derive(Clone, Debug)]

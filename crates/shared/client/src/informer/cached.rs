@@ -12,10 +12,11 @@ use tokio::sync::Notify;
 
 /// This many of the last received objects stay decoded, because controllers are about to read them.
 const RECEIVED: usize = 256;
-/// An object that was read stays decoded for one to two such periods.
+/// An object that was read stays decoded for one to two of these periods.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Further objects are decoded for every read. Evicting older ones instead would make repeated scans miss every time.
+/// The limit of objects that stay decoded. Further ones are decoded for every read, because evicting older ones would
+/// make repeated scans miss every time.
 const MAX_READ: usize = 12_000;
 
 /// One version of an object in an informer. Handles are equal if they have the same namespace and name.
@@ -35,7 +36,7 @@ struct Slot<K> {
     decoder: Arc<Decoder<K>>,
 }
 
-/// A slot starts as `Received`. Any read makes it `Read`, and each sweep moves it one step toward `Released`.
+/// An object starts as `Received`. Any read makes it `Read`, and each sweep moves it one step toward `Released`.
 enum State<K> {
     Received(Arc<K>),
     Read(Arc<K>),
@@ -45,11 +46,11 @@ enum State<K> {
 
 type Decode<K> = Box<dyn Fn(&[u8]) -> K + Send + Sync>;
 
-/// Decodes the packed objects of one informer, and releases the results.
+/// Decodes the compressed objects of one informer, and releases the results.
 pub(super) struct Decoder<K> {
     decode: Decode<K>,
     received: Mutex<VecDeque<Weak<Slot<K>>>>,
-    /// Every slot that is `Read` or `Unread`, once.
+    /// Lists each object whose state is `Read` or `Unread` exactly once.
     read: Mutex<Vec<Weak<Slot<K>>>>,
     has_read: Notify,
 }
@@ -81,7 +82,7 @@ impl<K> Slot<K> {
         }
     }
 
-    /// Returns whether the object is still decoded.
+    /// Moves the state one step toward `Released`, and returns whether the object is still decoded.
     fn sweep(&self) -> bool {
         let mut state = self.state.lock();
         let State::Read(object) = std::mem::replace(&mut *state, State::Released) else { return false };

@@ -113,7 +113,7 @@ impl Reflector {
         let (seconds, began) = (rand::random_range(LONG_SECONDS), Instant::now());
         match self.watch(WatchTimeouts { seconds, idle: LONG_IDLE }, None).await {
             Err(error) => self.back_off(error).await,
-            // A server that shuts down ends all watches at once.
+            // A server that shuts down ends all watches at once, so a random delay spreads the reconnections.
             Ok(()) if began.elapsed() < LONG_IDLE => sleep(backoff::wait(1)).await,
             Ok(()) => {}
         }
@@ -133,7 +133,7 @@ impl Reflector {
 
     async fn watch_until(&mut self, mut revision: u64) -> kube::Result<bool> {
         if revision == LATEST {
-            // A lower one means that the resource was restored, or moved to another store.
+            // A resourceVersion below ours means that the resource was restored, or moved to another store.
             let latest = self.latest().await?.filter(|latest| Some(*latest) >= self.revision());
             let Some(latest) = latest else { return Ok(false) };
             revision = latest;
@@ -220,7 +220,7 @@ impl Reflector {
             && let Ok(Some(line)) = timeout(timeouts.idle, lines.next()).await
         {
             match self.handle_event(&line.map_err(ReadEvents)?) {
-                // An empty line, or the last line of a response that was cut off.
+                // This is an empty line, or the last line of a response that was cut off.
                 Err(SerdeError(error)) if error.is_eof() => {}
                 // The undecodable event is skipped. Requesting it again would block all later events.
                 Err(error @ SerdeError(_)) => self.back_off(error).await,

@@ -35,7 +35,8 @@ pub struct Candidate {
 }
 
 impl Args {
-    /// With a solo duration, shortens a default deadline and period that do not fit the other values.
+    /// If `--leader-elect-solo-lease-duration` is set, shortens a default renew deadline and retry period that do not
+    /// fit the other values.
     ///
     /// Stored `extraArgs` may override only one of the three, because earlier releases set short values for the others.
     pub fn fit_defaults(&self, lease_duration: Duration, renew_deadline: &mut Duration, retry_period: &mut Duration) {

@@ -17,7 +17,8 @@ use tower::BoxError;
 
 use super::dial::{Dial, Stream};
 
-/// hyper gives a new HTTP/2 connection to all waiting requests, but first fails those whose own attempt has failed.
+/// How long a waiting request delays its failure. hyper hands a new HTTP/2 connection to all waiting requests, except
+/// those whose own connection attempt has already failed.
 const HANDOVER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -26,11 +27,11 @@ struct Failed(String);
 
 struct Outcome {
     is_http2: Result<bool, Failed>,
-    /// Taken by the first request that sees it.
+    /// The connection or the error. The first request that sees it takes it.
     result: Mutex<Option<Result<Stream, BoxError>>>,
 }
 
-/// Any waiting request drives it. The one that began it may belong to a stream that is not being polled.
+/// A connection attempt. Every waiting request polls it, because the request that began it may no longer be polled.
 type Attempt = BoxFuture<'static, Arc<Outcome>>;
 
 /// Wraps the connector of one hyper client.

@@ -18,7 +18,7 @@ use super::url::{is_https, origin, port};
 pub struct Proxy {
     http: Option<Intercept>,
     https: Option<Intercept>,
-    /// In the syntax of `NO_PROXY`, in lower case.
+    /// The hosts that are not proxied, in the syntax of `NO_PROXY` and in lower case.
     exceptions: Arc<str>,
 }
 

@@ -30,7 +30,7 @@ const MAX_IDLE_PER_HOST: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(30);
 const HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// Covers dialing and the TLS handshake.
+/// This timeout covers dialing and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Describes how to reach, verify and authenticate to a server. The default is direct, anonymous HTTP/1.1.

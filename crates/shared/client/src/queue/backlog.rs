@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::lanes::Lanes;
 
-/// This many of the most recent keys are served immediately. The rest wait for `HEAD_START`, because sorting them
+/// This many of the most recent keys are served immediately. The rest wait for `OLDER_KEYS_DELAY`, because sorting them
 /// blocks a thread.
 pub const LATEST: usize = 64;
 pub const HEAD_START: Duration = Duration::from_millis(200);
@@ -68,7 +68,7 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         keys.into_iter().for_each(|(_, key)| self.order.push(key.clone()));
     }
 
-    /// Returns when the keys beyond the [`LATEST`] ones become available.
+    /// Returns when the keys beyond the [`IMMEDIATE_KEYS`] ones become available.
     pub fn resumes(&self) -> Option<Instant> {
         self.resumes
     }

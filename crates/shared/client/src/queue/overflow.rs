@@ -43,7 +43,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         while temporary.join_next().await.is_some() {}
     }
 
-    /// Returns [`BLOCKED_AFTER`] after all permanent workers were seen busy.
+    /// Waits until all permanent workers are busy, and then for [`BLOCKED_AFTER`].
     async fn saturated(&self, permanent: usize) {
         let signal = {
             let mut inner = self.inner.lock();

@@ -20,9 +20,8 @@ const LANES: u64 = 64;
 /// The approximate size of a lane's task while it waits.
 const LANE_BYTES: usize = 1024;
 
-/// An Event that waits to be written.
 pub(super) struct Queued {
-    /// [`Details`] as JSON, in one allocation instead of a dozen.
+    /// [`EventDetails`] as JSON, in one allocation instead of a dozen.
     details: Box<[u8]>,
     pub kind: Type,
     pub action: Option<&'static str>,
@@ -72,13 +71,13 @@ pub(super) struct Lane {
 #[derive(Debug)]
 pub(super) struct Full;
 
-/// A lane is listed for exactly as long as its task runs.
+/// The queued Events of each lane. A lane has an entry for exactly as long as its writer task runs.
 type Lanes = BTreeMap<u64, VecDeque<Queued>>;
 
 #[derive(Default)]
 pub(super) struct Backlog {
     namespaces: BTreeMap<String, (Arc<Namespace>, Lanes)>,
-    /// Includes the Events that are being written.
+    /// The size of the queued Events, including those that are being written.
     bytes: usize,
 }
 

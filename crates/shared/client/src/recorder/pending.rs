@@ -15,7 +15,7 @@ pub(super) struct Pending(watch::Sender<usize>);
 
 impl Pending {
     pub fn add(&self) {
-        // A new Event is no progress, so it does not wake `flush`.
+        // Only written Events count as progress, so a new one does not wake `flush`.
         self.0.send_if_modified(|count| {
             *count += 1;
             false

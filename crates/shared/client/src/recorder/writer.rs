@@ -26,13 +26,14 @@ use crate::metrics::count_dropped_events;
 pub(super) const SHARED_WRITES: usize = 64;
 /// Writes can hang in 256 namespaces without stalling the others.
 const MAX_WRITES: usize = SHARED_WRITES + 256;
-/// Longer than the API server's default `--request-timeout`.
+/// This is longer than the API server's default `--request-timeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// An Event of this age is no longer retried.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(15 * 60);
 /// The number of distinct Events that are remembered for counting. A full table is cleared.
 const MAX_SERIES: usize = 4096;
-/// From this many messages with one reason about one object, at most [`COMBINE_WINDOW`] apart, they are combined.
+/// Events about one object with one reason are combined once there are this many different messages, each within
+/// [`COMBINE_WINDOW`] of the last.
 pub(super) const COMBINE_FROM: usize = 10;
 const COMBINE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 /// An Event with a higher count is written only once per [`THROTTLE_INTERVAL`].
@@ -47,7 +48,6 @@ struct Series {
     count: i32,
 }
 
-/// One write to a series.
 struct Write {
     key: u64,
     series: Series,
@@ -58,7 +58,7 @@ pub(super) struct Writer {
     client: Client,
     source: EventSource,
     hasher: RandomState,
-    /// Keyed by a hash of the object, type, reason and message.
+    /// The known series, keyed by a hash of the object, type, reason and message.
     series: Mutex<HashMap<u64, Series>>,
     /// The number of distinct messages and the time of the last, by a hash without the message.
     similar: Mutex<HashMap<u64, (usize, Timestamp)>>,
@@ -87,7 +87,7 @@ impl Writer {
             let is_patch = write.series.count > 1;
             let delay = match self.attempt(namespace, event, &write).await {
                 Ok(()) => break,
-                // Only the response to an earlier attempt was lost.
+                // An earlier attempt has created the Event, and only its response was lost.
                 Err(kube::Error::Api(status)) if status.code == 409 && !is_patch => break,
                 // The first Event of the series has expired.
                 Err(kube::Error::Api(status)) if status.code == 404 && is_patch => {
@@ -146,7 +146,7 @@ impl Writer {
             shared = self.shared_slots.acquire() => (None, Some(shared)),
         };
         let _counted = self.all_slots.acquire().await;
-        // Built late and boxed, so that a waiting lane stays small.
+        // The request future is built late and boxed, so that a waiting task needs little memory.
         let send = async {
             let body = backoff::send(&self.client, self.request(&namespace.name, event, write)?).await?;
             // Dropping the body unread would reset the stream.

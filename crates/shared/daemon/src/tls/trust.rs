@@ -25,7 +25,6 @@ use crate::watch_file::reload_on_change;
 /// How long a connection's certificate counts as verified.
 const VERIFIED_FOR: Duration = Duration::from_secs(60);
 
-/// The paths of a CA bundle and its CRL.
 #[derive(Debug)]
 struct Files {
     ca: PathBuf,
@@ -117,7 +116,7 @@ pub struct ClientTrust {
 }
 
 impl ClientTrust {
-    /// Needs a runtime.
+    /// Loads a CA bundle, and reloads it when it changes. Must be called in a tokio runtime.
     pub fn load(ca: &Path) -> Result<Arc<Self>, Error> {
         let clients = Reloading::load(ca, None, ClientCas::build)?;
         Ok(Arc::new(Self { clients, front_proxy: None }))
@@ -185,7 +184,7 @@ impl PeerCertificates {
     }
 
     /// Returns whether the chain is trusted. Signatures are verified again after a CA reload, and after
-    /// [`VERIFIED_FOR`] in case a CA has expired. The leaf's validity period is checked on every call.
+    /// [`VERIFICATION_TTL`] in case a CA has expired. The leaf's validity period is checked on every call.
     pub fn is_trusted(&self) -> bool {
         let generation = self.trust.generation();
         let mut known = self.known.lock();

@@ -33,7 +33,7 @@ pub struct Entry {
     pub operation: Operation,
     pub api_version: String,
     pub subresource: String,
-    /// RFC 3339, in whole seconds and UTC, so that texts compare as times.
+    /// The time in RFC 3339, in whole seconds and UTC, so that comparing the strings compares the times.
     pub time: Option<String>,
     pub fields: FieldSet,
 }
@@ -143,7 +143,7 @@ impl Managed {
         self
     }
 
-    /// Puts the list into an object.
+    /// Sets the object's `metadata.managedFields` to these entries.
     pub fn write(mut self, object: &mut Value) {
         let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
         if self.0.is_empty() {
@@ -186,7 +186,7 @@ impl Managed {
     }
 }
 
-/// Appliers come first, then the older, then by name.
+/// Sorts `Apply` entries first, then older entries, then by manager name.
 fn key(entry: &Entry) -> (Operation, &str, &str, &str, &str) {
     let time = entry.time.as_deref().unwrap_or_default();
     (entry.operation, time, &entry.manager, &entry.api_version, &entry.subresource)

@@ -51,12 +51,12 @@ pub struct Request<'a> {
     pub manager: &'a str,
     pub subresource: &'a str,
     pub api_version: &'a str,
-    /// RFC 3339 in whole seconds.
+    /// The time of the write, in RFC 3339 with whole seconds.
     pub now: &'a str,
     /// The fields that this endpoint resets, which cannot be owned through it.
     pub reset: &'a FieldSet,
     pub node: &'a Node,
-    /// Needed because a manager's paths refer to the API version in which it wrote.
+    /// Converts between API versions, because a manager's paths refer to the version in which it wrote.
     pub convert: Convert<'a>,
 }
 

@@ -48,7 +48,6 @@ impl Branch {
     }
 }
 
-/// A read-only subtree of a set.
 #[derive(Clone, Copy)]
 pub(super) struct Paths<'a>(&'a Map<String, Value>);
 
@@ -133,7 +132,7 @@ impl FieldSet {
         Some(set)
     }
 
-    /// As `FieldsV1`.
+    /// Encodes the set as `FieldsV1`.
     pub fn encode(self) -> Value {
         self.0.into()
     }
@@ -246,7 +245,7 @@ impl FieldSet {
     }
 }
 
-/// From dotted paths of plain fields: `metadata.name`.
+/// Builds a set from dotted field paths, such as `metadata.name`.
 impl<'a> FromIterator<&'a str> for FieldSet {
     fn from_iter<I: IntoIterator<Item = &'a str>>(paths: I) -> Self {
         let mut set = Self::default();

@@ -134,7 +134,6 @@ impl<'a> Structure<'a> {
         }
     }
 
-    /// Returns the path element that identifies a list item.
     pub fn item(&self, item: &Value) -> Result<Element, String> {
         match self {
             Structure::Keyed(keys, of) => keyed(keys, *of, item),

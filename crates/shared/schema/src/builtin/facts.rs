@@ -14,7 +14,7 @@ const ENUMS: &str = include_str!("../../data/enums.txt");
 const DEFAULTS: &str = include_str!("../../data/defaults.txt");
 
 pub(super) struct Facts {
-    /// Definition and field.
+    /// The fields whose zero value is significant, as pairs of definition and field name.
     zeros: HashSet<(&'static str, &'static str)>,
     parts: HashSet<(&'static str, &'static str)>,
     enums: HashMap<(&'static str, &'static str), Vec<&'static str>>,

@@ -13,7 +13,7 @@ use crate::node::Gvk;
 
 pub(super) const REF_PREFIX: &str = "#/$defs/";
 
-/// One root: a kind and how its schema is made.
+/// A root type: its kind, and the function that generates its schema.
 pub(super) struct Root {
     pub gvk: Option<Gvk>,
     pub schema: fn(&mut SchemaGenerator) -> Schema,
@@ -24,7 +24,6 @@ fn kind<T: Resource + JsonSchema>() -> Root {
     Root { gvk: Some(gvk), schema: |generator| generator.subschema_for::<T>() }
 }
 
-/// A type that is no kind by itself.
 fn part<T: JsonSchema>() -> Root {
     Root { gvk: None, schema: |generator| generator.subschema_for::<T>() }
 }

@@ -40,7 +40,6 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
     Schemas::new(super::betas::add(definitions))
 }
 
-/// Interns strings.
 #[derive(Default)]
 struct Texts(HashSet<Arc<str>>);
 

@@ -7,7 +7,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSO
 
 use crate::json_schema;
 
-/// The largest request.
+/// The size limit of a request body.
 const MAX_BYTES: u64 = 3 << 20;
 
 /// Returns `maxItems` or `maxProperties`.

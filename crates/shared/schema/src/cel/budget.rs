@@ -1,8 +1,8 @@
 //! Limits the time and memory of an evaluation. Values are shared, so passing one on costs one step. Reading or
 //! creating a value costs in proportion to its size, and is charged before memory is allocated.
 //!
-//! There are two meters. `charge` counts upstream's cost units against upstream's limits. `spend` counts actual work,
-//! and stops what upstream prices too low, such as comparing deeply nested values.
+//! There are two meters. `charge` counts upstream's cost units against upstream's limits. `spend_work` counts actual
+//! work, and stops what upstream prices too low, such as comparing deeply nested values.
 
 use kube_cel::cel::{ExecutionError, Value};
 
@@ -18,7 +18,7 @@ pub const MATCH_CONDITIONS_COST_BUDGET: usize = 2_500_000;
 const LIMIT: usize = 4_000_000 * STEP;
 /// The work limit for all evaluations with the same variables: those of one policy, or the rules of one object.
 const TOTAL_LIMIT: usize = 10 * LIMIT;
-/// Counted as spent in advance, this leaves evaluations 20,000 steps.
+/// A small budget starts with this much work already counted, which leaves its evaluations 20,000 steps.
 pub(super) const QUICK_ALREADY_SPENT: usize = TOTAL_LIMIT - 20_000 * STEP;
 /// The work for one expression node, or one item of a list or map.
 pub(super) const STEP: usize = 32;
@@ -40,7 +40,6 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Returns the budget that earlier evaluations have left.
     pub fn after(spent_before: usize, cost_before: usize) -> Self {
         let limit = LIMIT.min(TOTAL_LIMIT.saturating_sub(spent_before));
         Self { limit, spent: 0, cost_limit: COST_LIMIT.min(COST_BUDGET.saturating_sub(cost_before)), cost: 0 }

@@ -16,7 +16,6 @@ use crate::re2::Pattern;
 
 /// The functions implemented here that the library does not declare.
 pub(super) const OWN: [&str; 2] = ["dyn", "type"];
-/// The work for a list item that needs its own allocation.
 const ALLOCATED_ITEM: usize = 3 * STEP;
 
 /// Calls a function. For a method, the first operand is the receiver.

@@ -67,7 +67,7 @@ fn without_build(text: &str) -> ResolveResult {
     text.split_once('+').map_or(Ok(whole), |(bare, _)| call_builtin("semver", bare.into()))
 }
 
-/// `v01.2` is `1.2.0`.
+/// Normalizes a version, so that `v01.2` becomes `1.2.0`.
 fn normalized(text: &str) -> String {
     let mut parts: Vec<&str> = text.strip_prefix('v').unwrap_or(text).splitn(3, '.').map(unpadded).collect();
     parts.resize(3, "0");

@@ -16,7 +16,7 @@ use super::values::as_optional;
 pub(super) const LIST: usize = 10;
 /// The cost of building a map that is not constant.
 pub(super) const MAP: usize = 30;
-/// Allows two authorization checks per expression.
+/// The cost of an authorization check. An expression's cost limit allows two.
 const AUTHORIZATION_CHECK: usize = 350_000;
 
 /// Returns whether upstream evaluates this function at compile time if its argument is constant.
@@ -34,7 +34,7 @@ pub(super) fn of_call(
     operands: &[Value],
     result: Option<&Value>,
 ) -> usize {
-    // The operands of a failed call may not have been weighed, so measuring them could take unbounded time.
+    // The size of a failed call's operands may not have been charged, so measuring them could take unbounded time.
     let Some(result) = result else { return 1 };
     let search = |text: &Value, pattern: &Value| scan(size(text) + 1).saturating_mul(size(pattern).div_ceil(4));
     match (name, operands) {
@@ -61,7 +61,7 @@ pub(super) fn of_call(
         ("flatten", [list]) => 1 + LIST + size(list),
         ("distinct", [Value::List(items)]) => pairwise(items),
         ("sort" | SORTED, [.., Value::List(keys)]) if is_typed => pairwise(keys),
-        // Helpers of our macro expansions.
+        // The helper functions of our macro expansions cost nothing.
         _ if name.starts_with('@') && name != op::IN => 0,
         _ => 1,
     }

@@ -35,7 +35,7 @@ struct Walk<'a> {
     budget: &'a mut Budget,
     /// The variables of the enclosing comprehensions, innermost last.
     bound: Vec<(&'a str, ResolveResult)>,
-    /// The path that is about to be evaluated pays only for its fields and indexes.
+    /// Whether the next path, such as `a.b[c]`, is charged only for its fields and indexes, and not for its root `a`.
     is_root_free: bool,
 }
 
@@ -52,7 +52,6 @@ fn is_path(node: &IdedExpr) -> bool {
     }
 }
 
-/// Returns whether one of our macro expansions made the node.
 fn is_generated(node: &IdedExpr) -> bool {
     node.id == 0
 }
@@ -234,7 +233,7 @@ impl<'a> Walk<'a> {
 
     /// Appends to a comprehension's accumulator. The list is moved out of its variable, so that it grows in place.
     fn collect(&mut self, more: &'a ListExpr, is_free: bool) -> ResolveResult {
-        // For the accumulator and the addition.
+        // Reading the accumulator and adding to it cost 1 each.
         self.budget.charge(2)?;
         let more = self.list(more, is_free);
         let (_, so_far) = self.bound.iter_mut().rfind(|(name, _)| *name == RESULT).ok_or(NoSuchOverload)?;

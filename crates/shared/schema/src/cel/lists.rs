@@ -1,5 +1,5 @@
 //! List functions that return items of their input. The library would copy the items, and a copy loses its entry in
-//! `Shapes`: escaped fields would not be found, and sets would become ordered.
+//! `SchemaHints`: escaped fields would not be found, and sets would become ordered.
 
 use std::sync::Arc;
 

@@ -79,7 +79,8 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function("unwrapOpt", |This(optionals): This<Arc<Vec<Value>>>| present(&optionals));
 }
 
-/// Implements the helper functions of the expansions. The library would copy list items, which loses their shapes.
+/// Implements the helper functions of the expansions. The library would copy list items, which loses their schema
+/// information.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     Some(match (name, operands) {
         ("optional.unwrap" | "unwrapOpt", [Value::List(optionals)]) => present(optionals),

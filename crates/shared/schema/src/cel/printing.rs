@@ -76,7 +76,7 @@ fn digits(verb: char, number: u64) -> String {
     }
 }
 
-/// `-1,234.50`
+/// Groups the digits with commas, as in `-1,234.50`.
 fn with_thousands_separators(mut number: String) -> String {
     let (first, point) = (usize::from(number.starts_with('-')), number.find('.').unwrap_or(number.len()));
     (first + 1..=point).rev().step_by(3).skip(1).for_each(|at| number.insert(at, ','));
@@ -87,7 +87,7 @@ fn split_exponent(text: &str) -> (&str, i32) {
     text.split_once('e').map_or((text, 0), |(mantissa, exponent)| (mantissa, exponent.parse().unwrap_or(0)))
 }
 
-/// `1.500000×10⁰³`
+/// Formats a number like `1.500000×10⁰³`.
 fn scientific(number: f64) -> String {
     let text = format!("{number:.6e}");
     let (mantissa, exponent) = split_exponent(&text);
@@ -96,7 +96,7 @@ fn scientific(number: f64) -> String {
     format!("{mantissa}×10{}{power}", if exponent < 0 { "⁻" } else { "" })
 }
 
-/// As Go's `%g`.
+/// Formats a number like Go's `%g`.
 pub(super) fn double(number: f64) -> String {
     match split_exponent(&format!("{number:e}")) {
         _ if number.is_infinite() => format!("{number:+}").replace('i', "I"),

@@ -19,19 +19,19 @@ pub(crate) struct Shapes {
 }
 
 impl Shapes {
-    /// A list of type `set` or `map`.
+    /// Creates a list of type `set` or `map`, whose order does not matter.
     pub fn unordered(&self, items: Vec<Value>, keys: ListKeys) -> Value {
         let items = Arc::new(items);
         self.unordered.borrow_mut().insert(Arc::as_ptr(&items).addr(), (Arc::downgrade(&items), keys));
         Value::List(items)
     }
 
-    /// `None` for an ordinary list.
+    /// Returns the keys of an unordered list, or `None` for an ordinary one.
     pub fn keys_of(&self, items: &Arc<Vec<Value>>) -> Option<ListKeys> {
         self.unordered.borrow().get(&Arc::as_ptr(items).addr()).map(|(_, keys)| keys.clone())
     }
 
-    /// Expressions escape the names of an object's fields, unlike the keys of a map.
+    /// Marks a map as an object. Expressions escape the names of an object's fields, but not the keys of a map.
     pub fn mark_object(&mut self, fields: &Map) {
         self.objects.insert(Arc::as_ptr(&fields.map).addr(), Arc::downgrade(&fields.map));
     }

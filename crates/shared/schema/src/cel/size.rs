@@ -25,7 +25,7 @@ impl Chain {
     fn operator(&mut self, c: char) {
         match c {
             ',' => *self = Chain { deepest: self.deepest, ..Chain::default() },
-            // The parser makes a balanced tree of these.
+            // The parser builds a balanced tree for `&&` and `||`, so a chain of them adds little depth.
             '&' | '|' => (self.others, self.members) = (0, 0),
             '?' | ':' => *self = Chain { conditionals: self.conditionals + 1, others: 0, members: 0, ..*self },
             '+' | '-' | '*' | '/' | '%' | '<' | '>' | '=' | '!' => (self.others, self.members) = (self.others + 1, 0),
@@ -66,7 +66,7 @@ fn is_deep(text: &str) -> bool {
                 chain.members += 1;
                 chain.below = chain.below.max(closed.deepest);
             }
-            // This ends the operator `in`, or a name, which only overestimates the depth.
+            // `in` is counted as an operator. It may be part of a name, which only overestimates the depth.
             'n' if before == 'i'
                 && !rest.as_str().starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_') =>
             {

@@ -121,7 +121,7 @@ fn instant(value: &Value) -> Result<Timestamp, ExecutionError> {
         .map_err(|_| ExecutionError::function_error("timestamp", "out of range"))
 }
 
-/// `America/New_York`, `-05:00` or `05:00`
+/// Parses a time zone such as `America/New_York`, `-05:00` or `05:00`.
 fn time_zone(name: &str) -> Option<TimeZone> {
     let Some((hours, minutes)) = name.split_once(':') else {
         return if name.is_empty() { Some(TimeZone::UTC) } else { TimeZone::get(name).ok() };

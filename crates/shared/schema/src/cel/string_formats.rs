@@ -24,7 +24,7 @@ pub(crate) fn is_known(of_type: &str, format: &str) -> bool {
     }
 }
 
-/// `None` for a format that is not known. Dashes in its name do not count.
+/// Checks a string against a format, or returns `None` for an unknown format. Dashes in the format's name are ignored.
 fn check_known_format(format: &str, text: &str) -> Option<bool> {
     Some(match format.replace('-', "").as_str() {
         "password" => true,
@@ -73,7 +73,7 @@ pub(crate) fn bytes(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// Allows leading zeros.
+/// Accepts numbers with leading zeros too.
 fn is_ipv4(text: &str) -> bool {
     text.split('.').count() == 4 && text.split('.').all(|part| !part.starts_with('+') && part.parse::<u8>().is_ok())
 }

@@ -75,7 +75,7 @@ impl Walk {
             DEVICE if self.scope.device => true,
             "params" => self.scope.params,
             VARIABLES => self.scope.variables,
-            // Made by a macro.
+            // Names that start with `@` come from macro expansions.
             _ if name.starts_with('@') => true,
             _ => standard::is_type(name),
         }
@@ -113,7 +113,7 @@ impl Walk {
         };
         let namespace = call.target.as_deref().and_then(named).filter(is_namespace);
         match (&namespace, &mut call.target) {
-            // `sets.contains(a, b)`
+            // This is a call in a function namespace, such as `sets.contains(a, b)`.
             (Some(namespace), _) if !exists(Some(namespace.as_str()), &call.func_name) => {
                 return Err(undeclared(namespace));
             }

@@ -35,7 +35,6 @@ pub(super) enum Type<'n> {
     Object(Fields<'n>),
 }
 
-/// The source of an object's field types.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fields<'n> {
     Model(&'n Node),

@@ -56,7 +56,6 @@ pub fn as_optional(value: &Value) -> Option<&OptionalValue> {
     }
 }
 
-/// Returns the content of an optional.
 pub fn present(optional: &Value) -> Result<Option<Value>, ExecutionError> {
     Ok(as_optional(optional).ok_or(ExecutionError::NoSuchOverload)?.value().cloned())
 }

@@ -23,9 +23,9 @@ pub(super) struct Subschema {
     /// The allowed types. Empty allows any.
     pub types: Arc<[String]>,
     pub nullable: bool,
-    /// `x-kubernetes-preserve-unknown-fields`
+    /// Whether `x-kubernetes-preserve-unknown-fields` is set.
     pub preserves: bool,
-    /// `x-kubernetes-embedded-resource`, which is also set at the root.
+    /// Whether `x-kubernetes-embedded-resource` is set. It is also true at the root.
     pub embedded: bool,
     pub default: Option<Box<DefaultValue>>,
     pub properties: Properties,
@@ -76,7 +76,6 @@ impl Properties {
     }
 }
 
-/// The values that the subschemas of one schema share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shared {
     types: BTreeMap<Vec<String>, Arc<[String]>>,
@@ -109,7 +108,6 @@ struct Compiler<'a, 's> {
     repeats: SchemaCache<'a, Properties>,
 }
 
-/// `additionalProperties`
 #[derive(Debug, Default)]
 pub(super) enum AdditionalProperties {
     #[default]
@@ -244,7 +242,7 @@ fn types(schema: &JSONSchemaProps) -> Vec<String> {
 
 impl Checks {
     fn is_empty(&self) -> bool {
-        // No `..`, so that a new check cannot be left out.
+        // The pattern names every field, so that the compiler reports a new check that is left out here.
         let Self {
             format,
             pattern,

@@ -31,7 +31,7 @@ const UNTYPED: &str = "rule compiler initialization error: failed to convert to 
 #[derive(Debug)]
 pub(super) struct Rule {
     given: ValidationRule,
-    /// Parsing is slow, and most rules are for fields that no object has.
+    /// The rule is parsed on first use, because parsing is slow and most rules are for fields that no object has.
     parsed: OnceLock<Box<Parsed>>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct RuleErrors {
 pub(super) enum Effort {
     #[default]
     Full,
-    /// It has a small budget, and fails at a rule that has not been parsed yet.
+    /// Validation has a small budget, and fails at a rule that has not been parsed yet.
     Quick,
 }
 

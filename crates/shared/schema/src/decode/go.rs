@@ -6,7 +6,6 @@ use serde::Deserialize;
 use super::syntax;
 use crate::node::{Node, Scalar, Shape};
 
-/// How much of a body an error shows.
 const SUMMARY_MAX: usize = 30;
 
 /// The `apiVersion` and `kind` of a body.
@@ -67,7 +66,7 @@ pub(crate) fn kind_of(value: &serde_json::Value) -> &'static str {
     }
 }
 
-/// The beginning of a body: as text when it looks like JSON, else in hexadecimal.
+/// Returns the beginning of a body: as text if it looks like JSON, and otherwise in hexadecimal.
 pub(super) fn summary(bytes: &[u8]) -> String {
     let cut = &bytes[..bytes.len().min(SUMMARY_MAX)];
     let more = if bytes.len() > SUMMARY_MAX { " ..." } else { "" };

@@ -14,7 +14,7 @@ pub(super) enum JsonScalar<'a> {
     Bool(bool),
     Number(Number),
     String(&'a str),
-    /// `array` or `object`
+    /// An array or an object, by the name of its JSON type.
     Composite(&'a str),
 }
 
@@ -80,7 +80,7 @@ pub(super) fn zero(scalar: Scalar) -> Option<Value> {
     }
 }
 
-/// Go's decoder takes trailing bits that are not zero.
+/// Go's base64 decoder accepts trailing bits that are not zero.
 const LENIENT: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 

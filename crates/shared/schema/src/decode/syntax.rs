@@ -53,7 +53,7 @@ impl Scanner<'_> {
 
     /// Scans one value. It uses an explicit stack, because recursion could overflow and abort the process.
     fn value(&mut self) -> Checked {
-        /// Go's limit.
+        /// Go's decoder has the same limit.
         const MAX_DEPTH: usize = 10_000;
         let mut open: Vec<u8> = Vec::new();
         loop {

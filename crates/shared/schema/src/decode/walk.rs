@@ -9,7 +9,6 @@ use super::scalar::{JsonScalar, ScalarError};
 use super::{go, scalar};
 use crate::node::{Field, Node, Object, Shape};
 
-/// How many unknown or duplicate fields are reported.
 const STRICT_MAX: usize = 100;
 /// The length limit of a reported field's path.
 const PATH_MAX: usize = 512;
@@ -35,11 +34,11 @@ pub(super) fn report(found: &mut Vec<String>, what: &str, path: &str, name: &str
 /// The errors so far, and the current position.
 #[derive(Default)]
 pub(super) struct State<'n> {
-    /// `unknown field "spec.foo"`, each text once, in order.
+    /// Warnings such as `unknown field "spec.foo"`, in order and without duplicates.
     pub strict: Vec<String>,
-    /// The first value that does not fit.
+    /// The error for the first value that does not match its type.
     pub type_error: Option<String>,
-    /// `spec.containers[0].name`
+    /// The current path, such as `spec.containers[0].name`.
     path: String,
     /// The names of the fields only, and the struct that holds the last.
     fields: Vec<&'n str>,

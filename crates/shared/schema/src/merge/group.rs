@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::{MergeError, Object, PATCH, merge_map, plain};
 use crate::node::{Field, Merge, Node};
 
-/// Allocated by the server for one protocol, and restored by port name if an update omits it.
+/// The server allocates a `nodePort` for one protocol, and restores it by port name if an update omits it.
 const NODE_PORT: &str = "nodePort";
 
-/// The merged entries, and whether the patch has only this reading.
+/// The merged entries, and whether the patch was unambiguous.
 type Merged = (Vec<Value>, bool);
 
 /// Tells entries apart by their second server-side apply key, such as `protocol`, if the list has one.
@@ -67,16 +67,15 @@ fn is_deletion(entry: &Value) -> bool {
     entry.get(PATCH).is_some()
 }
 
-/// The entries with one merge key value.
 #[derive(Default)]
 pub(super) struct Group<'a> {
     pub live: Vec<&'a Value>,
     pub patch: Vec<&'a Value>,
     /// How often `$setElementOrder` lists the key.
     pub wanted: usize,
-    /// From the previous manifest of a client-side apply.
+    /// The entries in the previous manifest of a client-side apply.
     pub previous: Vec<&'a Value>,
-    /// From its new manifest.
+    /// The entries in the new manifest of a client-side apply.
     pub applied: Vec<&'a Value>,
 }
 

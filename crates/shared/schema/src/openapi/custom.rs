@@ -19,7 +19,7 @@ const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 const JUNCTORS: &[&str] = &["allOf", "anyOf", "oneOf", "not"];
 
-/// `com.example.stable.v1.CronTab`
+/// Returns the name of a definition, such as `com.example.stable.v1.CronTab`.
 pub(super) fn name(row: &Resource, kind: &str) -> String {
     let group: Vec<&str> = row.group.rsplit('.').collect();
     format!("{}.{}.{kind}", group.join("."), row.version)
@@ -88,7 +88,7 @@ fn rewrite(dialect: Dialect, body: &mut Map<String, Value>) {
     if dialect == Dialect::V2 {
         strip_for_v2(body);
     } else if is(body, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
-        // For code generators that do not know the extension.
+        // The `anyOf` is for code generators that do not know `x-kubernetes-int-or-string`.
         body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
     }
     for (name, value) in &mut *body {

@@ -133,13 +133,13 @@ fn collect_node<'a>(node: &'a Node, found: &mut Found<'a>) {
 
 fn definition_body(dialect: Dialect, definition: &Definition, table: &Table) -> Value {
     let mut body = node_body(dialect, definition.node());
-    // These may be of several types.
+    // These definitions accept values of several JSON types.
     if definition.short_name() == "JSON" || definition.short_name().starts_with("JSONSchemaPropsOr") {
         body.remove("type");
     }
     let mut gvks: Vec<Value> = definition.gvks.iter().map(|g| gvk(&g.group, &g.version, &g.kind)).collect();
     if &*definition.name == DELETE_OPTIONS {
-        // It is accepted in every group, but upstream lists only the built-in ones.
+        // `DeleteOptions` is accepted in every group, but upstream lists only the built-in groups.
         let builtin = |(group, version): &(&str, &str)| table.of(group, version).any(|row| row.custom.is_none());
         let versions = table.group_versions().into_iter().filter(builtin);
         gvks = versions.map(|(group, version)| gvk(group, version, "DeleteOptions")).collect();

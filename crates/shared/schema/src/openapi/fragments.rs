@@ -26,7 +26,7 @@ pub enum V2Encoding {
 /// Some paths and definitions of the OpenAPI v2 document, in one encoding.
 #[derive(Debug)]
 pub struct V2Fragment {
-    /// In the order of [`SECTIONS`].
+    /// The entries of each section, in the order of [`SECTIONS`].
     sections: [Vec<Entry>; 2],
 }
 
@@ -34,7 +34,7 @@ pub struct V2Fragment {
 #[derive(Debug)]
 struct Entry {
     name: String,
-    /// Includes the name. In JSON, it begins with a comma.
+    /// The encoded name and value. In JSON, it begins with a comma.
     encoded: Bytes,
     digest: [u8; 32],
 }
@@ -42,9 +42,9 @@ struct Entry {
 /// The OpenAPI v2 document. It shares its memory with the fragments.
 #[derive(Debug)]
 pub struct V2Pieces {
-    /// The document is their concatenation.
+    /// The chunks whose concatenation is the document.
     pub pieces: Arc<[Bytes]>,
-    /// Depends only on the contents, and serves as the ETag.
+    /// A hash of the contents, which serves as the ETag.
     pub hash: String,
 }
 

@@ -15,7 +15,7 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", STRATEGIC, "application/apply-patch+yaml"];
 
-/// The first and the last are for watches only.
+/// The query parameters of a list request. The first and the last are for watches only.
 const LISTING: &[&str] = &[
     "allowWatchBookmarks",
     "continue",
@@ -67,7 +67,6 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
     Value::Object(paths)
 }
 
-/// A parameter of the path.
 fn in_path(name: &'static str) -> (&'static str, &'static str) {
     ("path", name)
 }
@@ -177,7 +176,7 @@ impl Renderer<'_> {
         Target::new(self.schemas, self.row, &self.row.group, &self.row.version, &self.row.kind)
     }
 
-    /// `get` or `list`
+    /// Renders a `get` or `list` operation.
     fn read(&self, action: &str, suffix: &str) -> Value {
         let mut target = self.own();
         if action == "get" {
@@ -364,7 +363,7 @@ pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str
     responses
 }
 
-/// The group as tags and ids have it: `rbacAuthorization`.
+/// Returns the group as it appears in tags and operation IDs, such as `rbacAuthorization`.
 pub(super) fn group_word(row: &Resource) -> String {
     match &row.custom {
         Some(_) => row.group.split('.').map(capitalized).collect(),

@@ -17,16 +17,16 @@ enum Kind {
     Flag,
     /// A whole number.
     Count,
-    /// With a fraction.
+    /// A floating-point number.
     Number,
     Texts,
     One(&'static Message),
-    /// Inside a message of its own, under tag 1: gnostic wraps what may have several forms.
+    /// A value wrapped in its own message under tag 1, as gnostic does for values that may have several forms.
     Wrapped(&'static Kind),
     Many(&'static Kind),
-    /// Anything, as YAML.
+    /// Any value, encoded as YAML.
     Any,
-    /// Entries of name and value, under this tag of a message of their own.
+    /// Pairs of name and value, under this tag in a message of their own.
     Entries(u32, &'static Kind),
     Parameter,
     /// An API key, the only kind of security definition that is used.
@@ -253,7 +253,7 @@ fn entries<'a>(tag: u32, kind: &Kind, values: impl IntoIterator<Item = (&'a Stri
     out
 }
 
-/// A `Parameter`: of the body, or of the query or the path.
+/// Encodes a body, query or path `Parameter`.
 fn parameter(value: &Value) -> Vec<u8> {
     match value["in"].as_str() {
         Some("body") => delimited(1, &message(&BODY, value)),

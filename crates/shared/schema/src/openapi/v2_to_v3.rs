@@ -27,7 +27,7 @@ pub fn schema(old: &Value) -> Value {
     new.into()
 }
 
-/// A path with its operations.
+/// Converts a path item with its operations.
 pub fn path(old: &Value) -> Value {
     let member = |(name, of): (&String, &Value)| match name.as_str() {
         "parameters" => (name.clone(), parameters(of)),

@@ -1,6 +1,6 @@
 //! Renders the OpenAPI v3 document of custom resources in fragments, so that a changed CRD renders only its own.
 //!
-//! A document is the frame's first part, each resource's definitions, the second part, the resources' paths with commas
+//! A document is the first common part, each resource's definitions, the second part, the resources' paths with commas
 //! between them, and the third part.
 
 use std::sync::Arc;
@@ -20,7 +20,6 @@ pub fn v3_fragment(schemas: &Schemas, row: &Arc<Resource>, schema: Option<Value>
     [definitions, paths]
 }
 
-/// Encodes an object without its closing brace.
 fn unclosed(object: Value) -> Vec<u8> {
     let mut json = bytes(&object);
     json.pop();

@@ -12,7 +12,6 @@ use crate::config::File;
 /// Returns the reason for which a program refuses a flag.
 pub type CheckFlag = fn(program: &str, flag: &str) -> Result<(), String>;
 
-/// The programs that have feature gates.
 pub const GATED: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"];
 /// The API versions that the API server can enable.
 const OPTIONAL_APIS: [&str; 4] = [

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 static PODS_EXIST: Mutex<()> = Mutex::new(());
 static IS_REQUESTED: AtomicBool = AtomicBool::new(false);
 
-/// While the guard exists, SIGINT, SIGTERM and SIGHUP only set [`is_requested`]. Afterwards they end the process.
+/// While the guard exists, SIGINT, SIGTERM and SIGHUP only set [`is_exit_requested`]. Afterwards they end the process.
 pub fn defer() -> std::io::Result<MutexGuard<'static, ()>> {
     let guard = PODS_EXIST.lock().unwrap_or_else(PoisonError::into_inner);
     let _within = RUNTIME.enter();

@@ -91,7 +91,7 @@ pub fn state(pod: &Value) -> State {
     let describe = |of: &Value| format!("{}: {}", text(&of["reason"]), text(&of["message"]));
     let has_network = addresses(pod).next().is_some();
     match (text(&status["reason"]).as_str(), text(&container["waiting"]["reason"]).as_str()) {
-        // Their images may be missing, and a service mesh would redirect the traffic.
+        // Injected containers make the probe inconclusive: their images may be missing, or they may redirect traffic.
         _ if each(&pod["spec"]["containers"]).chain(each(&pod["spec"]["initContainers"])).count() > 1 => {
             State::NotRun("admission adds containers to pods: pass another --namespace".to_owned())
         }

@@ -27,7 +27,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let network_error = program.error(&[Failure::Network, Failure::DnsLookup]);
     // An error such as "download timed out" can be about any of the addresses.
     let is_named = all.iter().any(|(address, _)| logged(&address.host).is_some() && address.service("").is_some());
-    // If DNS explains the error, it is no evidence against the destination.
+    // If a DNS problem already explains the logged error, the error does not show that the destination is broken.
     let own = &cx.findings[program.symptom.unwrap_or(cx.findings.len())..];
     let lacks_dns = own
         .iter()

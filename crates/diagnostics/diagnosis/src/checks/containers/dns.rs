@@ -36,7 +36,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     match setting {
         Some(setting) if internal.is_some() || lookup_error.is_some() || (!servers.is_empty() && !cx.is_scan()) => {
             let dns = cx.get(SERVICE, netpolicy::dns::NAMESPACE, "kube-dns").found().unwrap_or_default();
-            // Other nameservers may forward to the cluster's.
+            // Custom nameservers may forward to the cluster DNS, so only a logged lookup error makes this certain.
             let upper_bound = match (lookup_error, internal) {
                 (Some(_), Some(_)) => Certainty::Certain,
                 _ => Certainty::Latent,

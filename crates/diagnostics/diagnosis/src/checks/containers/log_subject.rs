@@ -43,7 +43,7 @@ pub fn check_configuration(cx: &mut Investigation<'_>, program: &Program<'_>) {
         return;
     }
     if let Some((_, Manager::Operator(owner))) = managed_by::find(cx, &Reference::to(program.pod)) {
-        // The pod mounts only the operator's copy.
+        // The pod mounts a copy that the operator generates, so the fix belongs in the Secret that the operator reads.
         if let Some(secret) = config_secret(cx, &owner) {
             let fix =
                 format!("Correct the configuration in Secret {}, which the operator reads for {owner}.", secret.name);

@@ -93,7 +93,7 @@ fn describe_bindings(
         let (kind, scope, name) = role(binding);
         let effect = match cx.get(kind, scope, name) {
             role if !service_accounts(binding).any(|it| it == (namespace, account)) => {
-                // A subject that exists may need its permissions.
+                // Suggest editing the subject only if its ServiceAccount is missing. An existing one may need the role.
                 if let Some((other, _)) = service_accounts(binding).find(|(_, name)| *name == account)
                     && role.found().is_some_and(|role| allows(&role, action))
                     && matches!(cx.get(SERVICE_ACCOUNT, other, account), Lookup::Missing)

@@ -29,7 +29,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
 /// Checks the status and dependents. Returns true if the user named the object and nothing shows whether it is healthy.
 pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
     let (failures, events) = (status::failures(object), cx.read_optional(|cx| Events::notable_of(cx, object)));
-    // Kyverno records other objects' violations as events of the policy.
+    // Ignore PolicyViolation: Kyverno records other objects' violations as events of a policy that works.
     let warning = events.latest(|it| it.is_warning && it.reason != "PolicyViolation");
     let is_stopped = status::is_unprocessed(object) && check_unprocessed(cx, object);
     if status::is_suspended(object) {

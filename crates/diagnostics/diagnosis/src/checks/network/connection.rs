@@ -208,7 +208,7 @@ fn check_direction(
         (Direction::Egress, None) => ("to", format!("an ipBlock that contains {}", endpoint.address)),
     };
     let port = format!("{}/{}", endpoint.port, endpoint.protocol);
-    // The rule may also be meant for another port of the pod.
+    // If the pod also declares the Service's port number, the policy may mean that port, so no change is suggested.
     let mut declared = endpoint.pod.iter().flat_map(containers).flat_map(|it| it.items("/ports"));
     let unused = endpoint.service_port.filter(|port| !declared.any(|it| it["containerPort"] == *port));
     let fix = match denial.policy_with_service_port.as_ref().zip(unused) {
@@ -257,7 +257,7 @@ pub fn check_dns(cx: &mut Investigation<'_>, policies: &mut Policies, client: &V
                 Decision::Allowed(_) => None,
             })?
         }
-        // The servers are unknown, but they are in kube-system.
+        // The DNS pods are unknown, so check only whether a rule allows DNS traffic that can reach kube-system.
         None => {
             let leaves =
                 |rule: &Value| client.namespace() == netpolicy::dns::NAMESPACE || !policy::is_local(rule, "/to");

@@ -65,7 +65,7 @@ pub struct Denial {
 }
 
 impl Denial {
-    /// See [`blamed`].
+    /// Returns the policies that may have caused this denial, as the free function [`blamed_policies`] does.
     pub fn blamed(&self) -> impl Iterator<Item = Reference> {
         let names = self.policies.iter().map(String::as_str).chain([""]);
         names.map(|name| Reference::named(NETWORK_POLICY, &self.namespace, name))

@@ -95,7 +95,7 @@ pub fn blame_selector(
     Some(())
 }
 
-/// Finds traffic that reaches unrelated pods.
+/// Reports a Service whose selector also matches pods of unrelated workloads.
 pub fn check_workloads(cx: &mut Investigation<'_>, service: &Value, pods: &PodSet) {
     let workloads = BTreeSet::from_iter(pods.healthy.iter().map(Reference::workload));
     if workloads.len() > 1 {

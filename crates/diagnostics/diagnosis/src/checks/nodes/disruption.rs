@@ -18,7 +18,7 @@ pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
     } else if !has_failed && intentional::is_operator_budget(cx, budget) {
         cx.note("protects a primary, which its operator moves during a drain");
     } else if budget.int("/status/disruptionsAllowed") == 0 {
-        // Until a node is drained, such a budget breaks nothing.
+        // Such a budget breaks nothing until a node is drained, so a scan reports it only as a suspicion.
         let effect = "allows no evictions, so it blocks drains";
         if cx.is_scan() {
             cx.cap_certainty(Certainty::Latent, |cx| report(cx, budget, effect))

@@ -15,7 +15,7 @@ const MAX_REASON_LINES: usize = 10;
 const MIB: i64 = 1 << 20;
 
 // These costs rank the changes that would let the pod fit; the cheapest is suggested.
-// Lowering a request costs `EDIT` plus the percentage that is cut.
+// Lowering a request costs `EDIT_POD_COST` plus the percentage that is cut.
 const UNCORDON: f64 = 100.0;
 const EDIT: f64 = 200.0;
 const RESTORE_NODE: f64 = 310.0;

@@ -25,7 +25,7 @@ pub fn find_root_cause(cx: &mut Investigation<'_>, object: &Value, index: usize)
     let lines = || problem.evidence.iter().chain(&problem.meta.errors).filter(|line| !line.starts_with("Probe: "));
     let has = |part: &&str| lines().any(|line| line.to_lowercase().contains(part));
     let could_be_network = match problem.cause {
-        // The program answered, and only a server error can come from its dependencies.
+        // A 4xx status comes from the program itself. Any other probe failure could be caused by the network.
         Cause::ReadinessProbe | Cause::LivenessProbe | Cause::StartupProbe => !has(&"statuscode: 4"),
         Cause::PodSetup | Cause::NodeNotReady | Cause::CrashLoop | Cause::InitContainer => ERRORS.iter().any(has),
         _ => false,

@@ -44,7 +44,7 @@ fn check_pressure(cx: &mut Investigation<'_>, node: &Value) {
     }
 }
 
-/// Reports a node that is under pressure, and returns whether it did.
+/// Returns whether the node is under pressure and was reported.
 pub fn follow_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
     cx.optional(|cx| {
         if let Some(node) = cx.get(NODE, "", name).found() {

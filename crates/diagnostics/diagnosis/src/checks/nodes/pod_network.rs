@@ -46,7 +46,6 @@ fn workload(pod: &Value) -> Reference {
     if pod.has("/metadata/ownerReferences/0/uid") { Reference::workload_or_pod(pod) } else { Reference::to(pod) }
 }
 
-/// Reports running pods that have the same IP.
 pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
     let mut examined = 0;
     for (address, candidates) in &pods.shared_addresses {

@@ -30,7 +30,6 @@ fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
     volume.at("/persistentVolumeClaim/claimName").as_str().map(str::to_owned).or(ephemeral)
 }
 
-/// The pods that refer to a PVC.
 pub fn users(cx: &mut Investigation<'_>, claim: &Value) -> Option<Vec<Value>> {
     let is_ephemeral = claim.text("/metadata/ownerReferences/0/kind") == "Pod";
     let key =

@@ -15,7 +15,6 @@ fn expressions(volume: &Value) -> impl Iterator<Item = &Value> {
     terms.flat_map(|term| term.items("/matchExpressions").chain(term.items("/matchFields")))
 }
 
-/// Describes a volume's node affinity.
 pub fn requirements(volume: &Value) -> String {
     text::list(expressions(volume).map(|it| format!("{} {} {}", it.text("/key"), it.text("/operator"), it["values"])))
 }

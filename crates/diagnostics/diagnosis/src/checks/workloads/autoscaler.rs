@@ -12,7 +12,6 @@ use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
-/// The autoscalers of a workload.
 pub fn of(cx: &mut Investigation<'_>, workload: &Value) -> Vec<Value> {
     let scales = |it: &Value| {
         it.at("/spec/scaleTargetRef/kind") == &workload["kind"]

@@ -62,7 +62,7 @@ pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
     let lost = recent(cx, owner, &events);
     let Some(last) = lost.values().min() else { return check_deletions(cx, owner, &events) };
     let is_own_limit = last.reason == "Evicted" && last.message.contains("limit");
-    // A single incident can remove all replicas, so only more losses than that count as repeating.
+    // A single incident can remove all replicas, so losses count as repeating only beyond the replica count.
     let wanted = owner.int("/spec/replicas").max(owner.int("/status/desiredNumberScheduled"));
     let is_repeating = lost.len() as i64 > wanted && last.age < ONGOING_SECONDS;
     // A ReplicaSet's template never changes, but other controllers may have been fixed since.

@@ -16,7 +16,7 @@ const MAX_NODES_SHOWN: usize = 5;
 pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
     let spec = cron_job.at("/spec/jobTemplate/spec/template/spec");
     let is_idle = !cron_job.flag("/spec/suspend") && !cron_job.has("/status/active/0");
-    // A cluster autoscaler may add a node for each run.
+    // Skip a CronJob that has succeeded with this spec, because a cluster autoscaler may add a node for each run.
     let has_worked = cron_job.has("/status/lastSuccessfulTime") && cron_job.int("/metadata/generation") <= 1;
     if is_idle && !has_worked && spec.is_object() && !spec.has("/nodeName") {
         check(cx, spec);

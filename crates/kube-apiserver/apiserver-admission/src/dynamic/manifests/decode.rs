@@ -29,7 +29,7 @@ pub struct Kinds {
 /// The content of one directory, in the order of names. A plugin fills only its own field.
 #[derive(Default)]
 pub struct Contents {
-    /// With the names of their configurations.
+    /// Each webhook, with the name of its configuration.
     pub webhooks: Vec<(String, MutatingWebhook)>,
     pub mutating_policies: Vec<Bound<Mutation>>,
     pub validating_policies: Vec<Bound<Validation>>,

@@ -51,7 +51,7 @@ impl File {
         let text = daemon::text::decode(&self.content)?;
         let mut documents = Vec::new();
         for (lines_above, text) in daemon::config::documents(&text) {
-            // Parsed again after blank lines, so that the error has the line number in the file.
+            // On an error, parse again with blank lines in front, so that the error has the line number in the file.
             let document = parse(&text).or_else(|_| parse(&("\n".repeat(lines_above) + &text)))?;
             documents.extend(Some(document).filter(|document| !document.is_null()));
         }

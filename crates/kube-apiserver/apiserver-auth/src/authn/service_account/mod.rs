@@ -38,7 +38,7 @@ pub(super) const PREFIX: &str = "system:serviceaccount:";
 const LEEWAY_SECONDS: u64 = 60;
 /// The most cached verified tokens. The cache is cleared when it exceeds this.
 const MAX_CACHED_TOKENS: usize = 4096;
-/// Longer than any token that we or upstream make.
+/// This size limit is above that of any token that we or upstream issue.
 pub(super) const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]

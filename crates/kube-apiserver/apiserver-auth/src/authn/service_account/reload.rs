@@ -20,7 +20,7 @@ impl Reloader {
     /// Follows the files until the signing key is dropped. Unusable files leave the current keys in force.
     pub async fn run(self) {
         let files = Vec::from_iter(self.key_files.iter().chain([&self.signing_key_file]).map(PathBuf::as_path));
-        // A pipe cannot be read twice.
+        // Reload only regular files, because a pipe cannot be read twice.
         if !files.iter().all(|file| file.is_file()) {
             return;
         }

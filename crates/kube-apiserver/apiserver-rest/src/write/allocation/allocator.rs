@@ -44,7 +44,7 @@ impl Allocator {
         if self.taken.insert(number) { Ok(()) } else { Err(Error::Taken) }
     }
 
-    /// Any free number; `seed` chooses where the search begins.
+    /// Allocates any free number. `seed` chooses where the search begins.
     pub fn next(&mut self, seed: u64) -> Result<u32, Error> {
         let within = |from: u32, to: u32, taken: &BTreeSet<u32>| -> Option<u32> {
             if from > to {

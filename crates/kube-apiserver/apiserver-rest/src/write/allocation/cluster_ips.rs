@@ -83,7 +83,6 @@ async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
     Ok(())
 }
 
-/// Allocates a specific address to a Service.
 pub async fn take(api: &dyn WriteContext, address: IpAddr, service: &Value, dry_run: bool) -> Result<(), Error> {
     catch_up(api).await?;
     if !ranges(api).into_iter().any(|range| contains(range, address)) {
@@ -207,7 +206,7 @@ pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     })
 }
 
-/// The addresses that a service has.
+/// Returns the ClusterIPs of a Service.
 pub fn of(service: &Value) -> Vec<IpAddr> {
     let named = service["spec"]["clusterIPs"].as_array().into_iter().flatten();
     named.filter_map(|address| address.as_str()?.parse().ok()).collect()

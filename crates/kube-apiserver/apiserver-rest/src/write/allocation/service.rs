@@ -210,7 +210,7 @@ impl ServiceAllocator {
         allocate_addresses(api, old, service, allocated).await?;
         let is_unchanged = before.is_some_and(|before| *before == service["spec"]);
         let may_get = matches!(service["spec"]["type"].as_str(), Some("NodePort" | "LoadBalancer"));
-        // An ExternalName may name ports, and keeps them when it changes its type.
+        // An ExternalName Service may list node ports too. They are reserved, as it keeps them if its type changes.
         if is_unchanged || (!may_get && ports_of(service).is_empty()) {
             return Ok(());
         }
@@ -343,7 +343,7 @@ fn allocate_ports(
     let Some(ports) = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut) else { return };
     let mut held =
         BTreeSet::from_iter(old.and_then(|old| old["ports"].as_array()).into_iter().flatten().filter_map(node_port));
-    // The protocols of one port of a new service share their node port.
+    // In a new Service, ports that differ only in their protocol share one node port.
     let mut shared: HashMap<_, _> =
         ports.iter().rev().filter_map(|port| Some((port["port"].as_i64(), node_port(port)?))).collect();
     for (at, port) in ports.iter_mut().enumerate() {

@@ -48,7 +48,7 @@ impl Snapshot {
     }
 }
 
-/// The error after [`MAX_ATTEMPTS`].
+/// Returns the error for a bitmap update that has conflicted [`MAX_ATTEMPTS`] times.
 pub fn contended() -> ApiError {
     ApiError::timeout("other API servers keep changing the node port allocations", 1)
 }

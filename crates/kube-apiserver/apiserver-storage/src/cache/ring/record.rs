@@ -1,4 +1,4 @@
-//! How the ring holds a watch event. Changes of Events and of large objects share the cache's compressed objects.
+//! A watch event in the ring buffer. Those about Event objects or large objects share the cache's compressed copies.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::cache::slot::Slot;
 #[derive(Clone)]
 pub(in crate::cache) enum Record {
     Plain(Arc<Event>),
-    /// A recent event is also kept as it is, so that watchers who keep up share it.
+    /// A compressed event. A recent one is also kept uncompressed, so that up-to-date watchers can share it.
     Packed(Arc<PackedEvent>, Option<Arc<Event>>),
 }
 
@@ -23,7 +23,7 @@ pub(in crate::cache) struct PackedEvent {
     /// The object after the change, or before a deletion.
     object: Slot,
     previous: Option<Slot>,
-    /// Set for large objects. For the many Events, they would take as much memory as the compressed objects.
+    /// Hashes of a large object's selectable values. For Events, they would be as large as the compressed object.
     values: Option<Box<[ValueHash]>>,
 }
 
@@ -78,7 +78,6 @@ impl Record {
         }
     }
 
-    /// Returns the uncompressed size.
     pub fn weight(&self) -> usize {
         match self {
             Self::Plain(event) => event.weight(),

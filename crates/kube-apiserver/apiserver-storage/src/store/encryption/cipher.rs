@@ -95,7 +95,7 @@ impl Cipher {
             Self::Secretbox(key) => key.decrypt(nonce.into(), sealed).ok(),
             Self::Cbc(key) => by_length!(key, Aes => {
                 let cbc = cbc::Decryptor::<Aes>::new_from_slices(key, nonce).ok();
-                // One wrong key in 256 gives good padding.
+                // One wrong key in 256 produces valid padding, so also check that the plaintext looks like an object.
                 cbc.and_then(|cbc| cbc.decrypt_padded_vec::<Pkcs7>(sealed).ok()).filter(|plain| is_object(plain))
             }),
         };

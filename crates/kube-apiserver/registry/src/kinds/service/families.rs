@@ -103,7 +103,6 @@ fn check_policy(s: &ServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-/// Derives the families from the given ClusterIPs.
 fn derive_from_cluster_ips(s: &mut ServiceSpec, served: &[&str], errs: &mut ErrorList) {
     let families: Vec<&str> = ips(s).iter().map_while(|ip| ip.parse().ok()).map(of).collect();
     for (at, family) in families.into_iter().enumerate().skip(ip_families(s).len()) {

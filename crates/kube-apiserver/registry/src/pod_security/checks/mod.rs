@@ -1,4 +1,4 @@
-//! The table: one row and one file per check.
+//! The table of Pod Security checks. Each check has one row and one file.
 
 mod allow_privilege_escalation;
 mod app_armor;

@@ -36,7 +36,7 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// A request, or an alternative of it as `request/alternative`.
+    /// Checks that `name` is a request of the claim, or one of its alternatives as `request/alternative`.
     pub fn reference(&self, name: &str, path: &Path, errs: &mut ErrorList) {
         const NO_REQUEST: &str =
             "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
@@ -136,7 +136,7 @@ fn constraint(given: &DeviceConstraint, requests: &Requests<'_>, path: &Path, er
         (Some(name), _) => names::fully_qualified(name, &path.child("matchAttribute"), errs),
         (None, Some(name)) => names::fully_qualified(name, &path.child("distinctAttribute"), errs),
         (None, None) => {
-            // This is upstream's message, although no field is set.
+            // Upstream's message says "multiple fields" even if no field is set.
             let detail = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields \
                           are set";
             errs.push(Error::required(path, detail));

@@ -6,7 +6,7 @@ use crate::validation::{check_name, max_bytes, names, push_invalid};
 const MAX_DRIVER: usize = 63;
 const MAX_POOL: usize = 253;
 const MAX_IDENTIFIER: usize = 32;
-/// A domain, a slash and an identifier.
+/// A qualified name consists of a domain, a slash and an identifier.
 const MAX_QUALIFIED: usize = MAX_DRIVER + 1 + MAX_IDENTIFIER;
 const UUID: usize = 36;
 
@@ -84,7 +84,6 @@ pub(crate) fn member(path: &Path, key: &str) -> Path {
     path.key(&format!("{}...{}", String::from_utf8_lossy(head), String::from_utf8_lossy(tail)))
 }
 
-/// Validates the ID of a device share.
 pub(crate) fn share(id: &str, path: &Path, errs: &mut ErrorList) {
     const NORMAL: &str = "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase \
                           hexadecimal characters";

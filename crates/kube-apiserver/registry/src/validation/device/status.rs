@@ -40,7 +40,7 @@ impl<'a> Id<'a> {
         Self { driver: &of.driver, pool: &of.pool, device: &of.device, share: text(&of.share_id) }
     }
 
-    /// Formats the ID as upstream prints its type.
+    /// Formats the ID as upstream prints its Go struct.
     fn shown(&self) -> String {
         let Self { driver, pool, device, share } = self;
         format!("{{\"Driver\":{driver:?},\"Pool\":{pool:?},\"Device\":{device:?},\"ShareID\":{share:?}}}")

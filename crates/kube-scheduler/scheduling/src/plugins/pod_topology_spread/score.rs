@@ -92,7 +92,7 @@ impl<'a> SpreadScorer<'a> {
         let (scored, ignored): (Vec<&NodeInfo>, Vec<&NodeInfo>) = feasible.iter().partition(|n| members.is_counted(n));
         let weight = |constraint: &SpreadConstraint| {
             let values = scored.iter().map(|n| n.labels.get(&constraint.topology_key).unwrap_or_default());
-            // `collect` would first sort the values of all nodes.
+            // Insert the values one by one, because `collect` would first sort those of all nodes, which is slower.
             let mut seen = BTreeSet::new();
             let domains = || values.filter(|value| seen.insert(*value)).count();
             let size = if is_hostname(constraint) { scored.len() } else { domains() };

@@ -27,7 +27,7 @@ const KEYS: u64 = 6;
 const TIMEOUT: u64 = 3_000;
 /// The longest pause between two operations of a client, in milliseconds.
 const MAX_THINK_TIME: u64 = 40;
-/// In seconds, so that some leases expire, some are kept alive, and some outlast the run.
+/// The TTLs in seconds. They are chosen so that some leases expire, some are kept alive, and some outlast the run.
 const LEASE_TTLS: [i64; 3] = [1, 2, 86_400];
 
 enum Waiting {
@@ -244,7 +244,6 @@ impl Client {
         compaction(self.newest)
     }
 
-    /// Grants or revokes a lease.
     fn lease(&mut self, rng: &mut Rng) -> (Request, Op) {
         match rng.pick(&self.granted).filter(|_| rng.percent(50)) {
             Some(id) => {

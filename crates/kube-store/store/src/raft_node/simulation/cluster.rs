@@ -33,7 +33,7 @@ const WATCHERS: u32 = 3;
 /// How long faults are injected, and how long the cluster may then take to recover.
 const FAULT_PERIOD: u64 = 6_000;
 const RECOVERY: u64 = 30_000;
-/// The odds of a crash (one in this many), at frequent steps and at rare ones.
+/// A member crashes once in this many steps. Steps that occur often and those that are rare have different odds.
 const FREQUENT_STEP_ODDS: u64 = 4_000;
 const RARE_STEP_ODDS: u64 = 25;
 /// The time that messages take to leave before a slow command is applied.
@@ -77,7 +77,7 @@ impl Cluster {
             _ => 3,
         };
         let entries = rng.within(0..80);
-        // In half of the runs, active followers get no extra entries kept.
+        // In half of the runs, the leader keeps no extra log entries for active followers that lag.
         let retention =
             Retention { entries, for_active_followers: if rng.percent(50) { entries } else { rng.within(0..400) } };
         let snapshot_count = rng.within(5..60);
@@ -380,7 +380,7 @@ impl Cluster {
         }
     }
 
-    /// Randomly crashes a member at this point, and returns whether it did.
+    /// Returns whether the member crashed.
     fn crashes(&mut self, n: usize, place: &'static str, odds: u64) -> bool {
         let crashes = self.faulty && self.rng.one_in(odds);
         if crashes {
@@ -398,7 +398,6 @@ impl Cluster {
         self.crash(n);
     }
 
-    /// Drives the core, and executes its effects.
     pub fn drive(&mut self, n: usize) -> Result<(), String> {
         let member = &mut self.members[n];
         if member.sends_until > self.now {

@@ -85,7 +85,7 @@ impl Disk {
     pub fn finish_sync(&mut self) -> Option<u64> {
         let syncing = std::mem::take(&mut self.syncing);
         if self.bug == Some(InjectedBug::IncompleteSync) {
-            // Half of the writes reach the disk only with the next sync.
+            // With this injected bug, half of the writes reach the disk only with the next sync.
             let synced = newest(&self.unsynced[..syncing]);
             self.drain(syncing / 2);
             return synced;
@@ -152,7 +152,6 @@ impl Disk {
         self.head.as_ref().map_or(0, |head| head.applied_index)
     }
 
-    /// Returns whether the entry would survive a crash.
     pub fn holds(&self, index: u64, term: u64) -> bool {
         let entry = self.log.entries.binary_search_by_key(&index, |entry| entry.index);
         index <= self.checkpointed() || entry.is_ok_and(|at| self.log.entries[at].term == term)
@@ -163,12 +162,10 @@ impl Disk {
         last.max(self.checkpointed())
     }
 
-    /// Returns the durable term and vote.
     pub fn voted(&self) -> (u64, u64) {
         (self.log.hard_state.term, self.log.hard_state.vote)
     }
 
-    /// Returns the durable commit index.
     pub fn committed(&self) -> u64 {
         self.log.hard_state.commit.max(self.checkpointed())
     }

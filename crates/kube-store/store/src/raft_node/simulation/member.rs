@@ -21,7 +21,7 @@ use crate::token;
 
 /// The length of a tick on an accurate clock, in milliseconds.
 const TICK: u64 = 10;
-/// A small limit, so that checkpoints often fall behind.
+/// This limit is small, so that checkpoints often fall behind.
 const MAX_UNSAVED_BYTES: usize = 500;
 const MAX_WAITING_BYTES: u64 = 1_500;
 const ELECTION_TICKS: usize = 10;

@@ -84,7 +84,6 @@ impl Network {
         std::mem::take(&mut self.lost_snapshots)
     }
 
-    /// Returns the next packet that has arrived by `now`.
     pub fn arrived(&mut self, now: u64) -> Option<Packet> {
         let first = self.in_flight.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())

@@ -9,7 +9,7 @@ impl Rng {
         Rng(seed)
     }
 
-    /// Splitmix64.
+    /// Uses the SplitMix64 algorithm.
     fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

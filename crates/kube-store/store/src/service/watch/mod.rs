@@ -183,13 +183,13 @@ impl WatchTask {
             return self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await;
         }
         if let Err(refusal) = self.authorize(&filter.range).await {
-            // This is how grpc-go formats an error.
+            // The reason is formatted as grpc-go formats an error.
             let status = Status::from(refusal);
             return self.refuse(&format!("rpc error: code = {:?} desc = {}", status.code(), status.message())).await;
         }
         let id = if r.watch_id == 0 { self.free_id() } else { r.watch_id };
-        // Register before reading the revision, so that a change in between marks the watch. Reading starts at the
-        // watch's position in any case.
+        // Register before reading the revision, so that the watch is notified of a change in between. Reading starts at
+        // the watch's position in any case.
         self.context.shared.hub.register(filter.range.clone(), &self.stream, id);
         let (revision, compacted, next, admitted) = {
             let kv = &self.context.shared.state.read().kv;
@@ -272,8 +272,8 @@ impl WatchTask {
 
     /// Answers each pending progress request with a revision up to which all events were sent.
     ///
-    /// It takes the hub's published revision and first sends all marked events. If that sent a later event, which is
-    /// about to be published, it tries again, so that the reported revision is never below a delivered event's.
+    /// It takes the hub's published revision and first sends all unread events. If one of those is from a later
+    /// revision, it tries again, so that the reported revision is never below that of a delivered event.
     async fn progress(&mut self) {
         while self.progress_requests > 0 && self.unsynced.is_empty() {
             let revision = self.context.shared.hub.published();

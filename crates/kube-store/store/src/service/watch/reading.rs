@@ -15,7 +15,7 @@ use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::shared::SharedState;
 
-/// The limits of one response. It may exceed them to complete a transaction.
+/// A response may exceed these limits to complete a transaction.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 1_000, bytes: 1 << 20 };
 /// A watch that is this many revisions behind catches up together with the other unsynced watches.
 const UNSYNCED_REVISIONS: i64 = 1_000;
@@ -24,7 +24,6 @@ const EVENTS_PER_YIELD: usize = 8_192;
 /// Limits the number of events times the number of watches in one scan, because every watch may match every event.
 const PART_WORK: usize = 1 << 20;
 const MIN_PART_EVENTS: usize = 256;
-/// The fixed cost of one read, counted as this many scanned events.
 const READING_EVENTS: usize = 64;
 
 impl WatchTask {
@@ -32,7 +31,7 @@ impl WatchTask {
         let newest = self.context.shared.state.read().kv.revision();
         for (id, marked) in self.stream.take_marked() {
             let Some(watch) = self.watches.get_mut(&id).filter(|_| !self.unsynced.contains(id)) else { continue };
-            // This watch has no unread event before the marked revision.
+            // The hub recorded the watch's first unread revision, so everything before it can be skipped.
             watch.next = watch.next.max(marked);
             if newest - watch.next < UNSYNCED_REVISIONS {
                 self.send_from_history(id, i64::MAX).await;
@@ -42,13 +41,13 @@ impl WatchTask {
         }
     }
 
-    /// Scans one part of the history for all unsynced watches, and sends the events to those that match. Marks that are
-    /// set meanwhile can be ignored, because the scan will still reach their revisions.
+    /// Scans one part of the history for all unsynced watches, and sends the events to those that match. Notifications
+    /// that arrive meanwhile can be ignored, because the scan will still reach their revisions.
     pub(super) async fn catch_up(&mut self) {
         let states = self.unsynced.ids().filter_map(|id| self.watches.get(&id));
         let Some(from) = states.map(|watch| watch.next).min() else { return };
-        // Scan in a separate task. This one is not polled while its client reads nothing, and would hold the scan
-        // permit.
+        // Scan in a separate task. This one is not polled while its client is not reading, so it could hold the scan
+        // permit indefinitely.
         let (shared, unsynced) = (self.context.shared.clone(), std::mem::take(&mut self.unsynced));
         let scanning = tokio::spawn(scan_part(shared, unsynced, from));
         let (unsynced, part) = scanning.await.expect("it neither panics nor is stopped");
@@ -148,7 +147,6 @@ impl WatchTask {
     }
 }
 
-/// The result of scanning a part of the history for the unsynced watches.
 struct Part {
     /// The watches that have events in it, with the range of their revisions.
     affected: BTreeMap<i64, Range<i64>>,

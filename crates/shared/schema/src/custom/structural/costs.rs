@@ -15,7 +15,7 @@ const MAX_REPORTED: usize = 4;
 pub(super) struct Costs(Vec<(Path, u64)>);
 
 impl Costs {
-    /// `field`: which expression of the rule at `path` it is.
+    /// Records an expression's cost. `field` names the expression within the rule at `path`.
     pub fn add(&mut self, cost: u64, path: &Path, field: &str, errs: &mut ErrorList) {
         let path = path.child(field);
         if cost > LIMIT {

@@ -6,7 +6,8 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 
-/// As upstream, only junctors at the `root` are limited to the fields that the schema declares.
+/// As upstream, only the `allOf`, `anyOf`, `oneOf` and `not` of the `root` are limited to the fields that the schema
+/// declares.
 pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, errs: &mut ErrorList) {
     let outer = root.then_some(schema);
     let mut checked = JSONSchemaProps {
@@ -25,7 +26,7 @@ pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, errs: &mu
     }
 }
 
-/// The schemas in the junctions of this one, each with its path.
+/// Returns the schemas in `allOf`, `anyOf`, `oneOf` and `not`, each with its path.
 pub(super) fn alternatives<'s>(schema: &'s JSONSchemaProps, path: &Path) -> Vec<(&'s JSONSchemaProps, Path)> {
     let mut all = Vec::new();
     for (name, list) in [("allOf", &schema.all_of), ("anyOf", &schema.any_of), ("oneOf", &schema.one_of)] {
@@ -35,7 +36,7 @@ pub(super) fn alternatives<'s>(schema: &'s JSONSchemaProps, path: &Path) -> Vec<
     all
 }
 
-/// Matches the only form in which a junctor may contain types: `anyOf: [{type: integer}, {type: string}]`.
+/// Matches the only form in which an alternative may contain types: `anyOf: [{type: integer}, {type: string}]`.
 fn is_int_or_string(list: &[JSONSchemaProps]) -> bool {
     let of = |name: &str| JSONSchemaProps { type_: Some(name.to_owned()), ..JSONSchemaProps::default() };
     *list == [of("integer"), of("string")]
@@ -92,7 +93,7 @@ fn junctor(schema: &JSONSchemaProps, outer: Option<&JSONSchemaProps>, path: &Pat
     }
 }
 
-/// Returns the path at which a field must be declared: the same path without its junctors.
+/// Returns the path at which a field must be declared: the same path without `allOf`, `anyOf`, `oneOf` and `not`.
 fn declaration_path(path: &Path) -> Path {
     let kept = path.as_str().split('.').filter(|step| {
         let name = step.split('[').next().unwrap_or_default();

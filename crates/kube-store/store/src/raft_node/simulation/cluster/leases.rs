@@ -13,7 +13,6 @@ use crate::raft_node::simulation::injected_bug::InjectedBug;
 
 /// The longest interval between two checks for expired leases.
 const MAX_CHECK_INTERVAL: u64 = 60;
-/// The longest delay until a revocation reaches the Raft thread.
 const DELAY: u64 = 20;
 
 impl Cluster {
